@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import type { Page } from 'playwright-core';
 import { afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { Asking, Clusters } from './pages/clusters';
-import { ownWorld, SHOTS, saw, until } from './world';
+import { expectComplaints, ownWorld, SHOTS, saw, until } from './world';
 
 const world = ownWorld();
 
@@ -41,10 +41,13 @@ describe('changes of a cluster, up to its deletion', () => {
   it('promotes the replica with its plan and its name typed; clients find it at the same address', async () => {
     await clusters.open('orders-db', 'nodes');
     await page.getByRole('button', { name: 'More actions for orders-db-1' }).click();
-    expect(
-      await page.getByRole('menuitem', { name: /Promote…/ }).getAttribute('aria-disabled'),
-    ).toBe('true');
+    expectComplaints(page, /status of 409 .*\/promote\?/);
+    await page.getByRole('menuitem', { name: /Promote…/ }).click();
+    const primary = new Asking(page, 'Promote orders-db-1');
+    await primary.dialog.getByText('is already the primary').first().waitFor();
+    expect(await primary.dialog.getByRole('checkbox').count()).toBe(0);
     await page.keyboard.press('Escape');
+    await primary.dialog.waitFor({ state: 'detached' });
     await page.getByRole('button', { name: 'More actions for orders-db-2' }).click();
     await page.getByRole('menuitem', { name: /Promote…/ }).click();
     const ask = new Asking(page, 'Promote orders-db-2');

@@ -41,6 +41,8 @@ it('installs what an upgrade lacks from its dialog', async () => {
   await page.goto('/p/default/clusters/older');
   await page.getByRole('button', { name: /^More/ }).first().click();
   await page.getByRole('menuitem', { name: 'Upgrade…' }).click();
+  await page.getByPlaceholder('Choose a version').click();
+  await page.getByRole('option', { name: /^8\./ }).first().click();
   await page.getByRole('button', { name: /^Install Redis 8\./ }).waitFor();
   await page.screenshot({ path: join(SHOTS, 'install-upgrade.png') });
   await page.getByRole('button', { name: /^Install Redis 8\./ }).click();

@@ -1,6 +1,6 @@
 import { beforeAll, expect, it } from 'vitest';
-import { Clusters } from './pages/clusters';
-import { ownWorld, quiet, SHOTS } from './world';
+import { Asking, Clusters } from './pages/clusters';
+import { expectComplaints, ownWorld, quiet, SHOTS } from './world';
 
 const world = ownWorld();
 
@@ -44,6 +44,21 @@ it('takes default values from the server', async () => {
   await page.getByText('Deleted clusters stay here for 40 days.').waitFor();
   await new Clusters(page).open('pg-main', 'backups');
   await page.getByText('Manual backups are kept 11 days.').waitFor();
+  await world.close(page);
+});
+
+it('shows the refusal of the server to remove a node', async () => {
+  const page = await world.newPage();
+  expectComplaints(page, /status of 409 .*\/nodes\//);
+  await new Clusters(page).open('pg-main', 'nodes');
+  await page.getByRole('button', { name: 'More actions for pg-main-1' }).click();
+  await page.getByRole('menuitem', { name: 'Remove…' }).click();
+  const ask = new Asking(page, 'Remove pg-main-1');
+  await ask.dialog
+    .getByText(/is the (primary|only node)/)
+    .first()
+    .waitFor();
+  expect(await ask.dialog.innerText()).not.toContain('will be removed');
   await world.close(page);
 });
 

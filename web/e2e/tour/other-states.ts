@@ -7,7 +7,7 @@ import type {
   Operation,
   SecondFactorPolicy,
 } from '../../src/api/schema';
-import { fill, menu, see, type Step, type Stop } from './guide';
+import { chooseFirst, fill, menu, see, type Step, type Stop } from './guide';
 import { earlier, now, respond, stage, withItem, type Changes } from './responses';
 
 // These made-up states contradict those in staged.ts. A tab caches responses, so they need their own.
@@ -139,7 +139,12 @@ const CHANGED: Changes = {
 
 export const otherStates = stage(REPLACED, CHANGED);
 
-const upgrade: Step[] = [menu('kept'), 'Upgrade…', see('the server warns here')];
+const upgrade: Step[] = [
+  menu('kept'),
+  'Upgrade…',
+  chooseFirst('New version'),
+  see('the server warns here'),
+];
 const checkSource: Step[] = [
   menu('kept'),
   'Migrate a database…',

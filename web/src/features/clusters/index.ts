@@ -7,7 +7,6 @@ export {
   plansQuery,
   offsiteStoragesQuery,
   schedulesQuery,
-  snapshotStoragesQuery,
   storageNamesQuery,
   useBackUp,
   useCreateCluster,

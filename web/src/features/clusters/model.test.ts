@@ -5,7 +5,6 @@ import {
   byTrouble,
   filtered,
   needsAttention,
-  newerVersions,
   nodesSentence,
   pitrStart,
   recoverabilityOf,
@@ -97,10 +96,6 @@ it('says how the nodes are in one line', () => {
       titlesOf([{ name: 'postgres', title: 'PostgreSQL' }])(name, '1'),
     ),
   ).toEqual(['PostgreSQL 1', 'constructor 1']);
-});
-
-it('offers only newer versions', () => {
-  expect(newerVersions(['17.2', '15.18', '15.9', '15.20'], '15.18')).toEqual(['17.2', '15.20']);
 });
 
 it('says of an unreachable cluster from when the news is', () => {

@@ -119,12 +119,6 @@ export function nodesSentence(c: Cluster): string {
     .join(', ');
 }
 
-/** Versions that the cluster can be upgraded to, newest first. */
-export function newerVersions(installed: readonly string[], version: string): string[] {
-  const order = (a: string, b: string) => a.localeCompare(b, 'en', { numeric: true });
-  return installed.filter((v) => order(v, version) > 0).toSorted((a, b) => order(b, a));
-}
-
 /** Returns why the cluster cannot be stopped or deleted, or `undefined` if it is not protected. */
 export function protection(c: Cluster): string | undefined {
   return c.protected ? `${c.name} is protected. Turn off termination protection first.` : undefined;

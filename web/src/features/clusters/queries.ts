@@ -540,13 +540,6 @@ export const storageNamesQuery = (project: string) =>
     select: (page) => page.items.map((s) => s.name),
   });
 
-/** The names of the storages that keep disk snapshots. A backup that is only in these has no lasting copy. */
-export const snapshotStoragesQuery = (project: string) =>
-  queryOptions({
-    ...storageNamesQuery(project),
-    select: (page) => page.items.filter((s) => s.kind === 'snapshot').map((s) => s.name),
-  });
-
 /** The off-site storages that take backups, oldest first. */
 export const offsiteStoragesQuery = (project: string) =>
   queryOptions({ ...storageNamesQuery(project), select: (page) => offsiteNames(page.items) });

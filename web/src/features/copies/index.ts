@@ -1,7 +1,6 @@
 export {
   bodyOf as copyBodyOf,
-  copyFaults,
-  hasFaults,
+  hasUnreadableDays,
   placesText,
   shortened,
   type DaysOf,

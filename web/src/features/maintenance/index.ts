@@ -4,11 +4,5 @@ export { MaintenanceDialog } from './ui/MaintenanceDialog';
 export { PlannedMaintenance } from './ui/PlannedMaintenance';
 export { SizeFields } from './ui/SizeFields';
 export { WindowFields } from './ui/WindowFields';
-export {
-  savedWindow,
-  suggestedWindow,
-  windowBody,
-  windowLength,
-  type WindowChoice,
-} from './window';
+export { savedWindow, unsetWindow, windowBody, windowLength, type WindowChoice } from './window';
 export { PlanSelect } from './ui/PlanSelect';

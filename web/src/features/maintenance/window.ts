@@ -9,10 +9,10 @@ export interface WindowChoice {
   weeklyRestart: boolean;
 }
 
-/** For a cluster that has no window yet. */
-export const suggestedWindow = (canUpgrade: boolean, zone: string): WindowChoice => ({
-  on: true,
-  window: 'sun 03:00-05:00',
+/** The fields of a cluster that has no window yet. `window` is the server's default. */
+export const unsetWindow = (window: string, zone: string, canUpgrade: boolean): WindowChoice => ({
+  on: false,
+  window,
   zone,
   autoUpgrade: canUpgrade,
   weeklyRestart: false,

@@ -1,4 +1,4 @@
-import type { Member, Role } from '~/api/schema';
+import type { Role } from '~/api/schema';
 
 export const roles: readonly Role[] = ['viewer', 'operator', 'admin', 'owner'];
 
@@ -15,15 +15,3 @@ export const mayDo: readonly { what: string; from: Role }[] = [
   },
   { what: 'Delete clusters; manage members, storages, tokens and recovery keys', from: 'owner' },
 ];
-
-/** Somebody has to be left who can do everything. */
-export function lastOwner(
-  members: readonly Member[],
-  m: Member,
-  project: string,
-): string | undefined {
-  const owners = members.filter((x) => x.role === 'owner' && !x.disabled);
-  return m.role === 'owner' && owners.length === 1 && owners[0]?.id === m.id
-    ? `${project} needs an owner. Make another member an owner first.`
-    : undefined;
-}

@@ -1,29 +1,7 @@
 import type { Cluster, Node } from '~/api/schema';
 import { sizeText } from '~/features/clusters/create';
-import { isMultiPrimary, nodeStatus, roleText } from '~/shared/lib/nodes';
+import { nodeStatus, roleText } from '~/shared/lib/nodes';
 import { lookOf } from '~/shared/lib/statuses';
-
-/** Why a node cannot be taken away, or nothing; the server has the last word. */
-export function removeBlocked(c: Cluster, n: Node): string | undefined {
-  if (c.nodes.length === 1) return 'This is the only node. Delete the cluster instead.';
-  if (n.role !== 'primary' || isMultiPrimary(c)) return undefined;
-  if (!n.shard) return 'Promote another node first: this is the primary.';
-  const hasReplica = c.nodes.some((other) => other.shard === n.shard && other.role !== 'primary');
-  return hasReplica
-    ? `Promote a replica of shard ${n.shard} first: this is its primary.`
-    : `This is the only node of shard ${n.shard}. Change the number of shards instead.`;
-}
-
-/** Why a node cannot be promoted, or nothing. */
-export function promoteBlocked(c: Cluster, n: Node): string | undefined {
-  if (isMultiPrimary(c)) return 'All nodes already accept writes.';
-  if (n.role === 'primary')
-    return `This node is already the primary${n.shard ? ` of shard ${n.shard}` : ''}.`;
-  // A replica that has lost its primary is lagging or ahead: the server says what promoting it would cost.
-  return ['running', 'verifying', 'lagging', 'ahead'].includes(nodeStatus(n))
-    ? undefined
-    : `The node’s status is “${lookOf('node', n.status).word.toLowerCase()}”.`;
-}
 
 /** What to mind before a loss is accepted, by the kind of the planned operation, or else by the code of the refusal. */
 export function promotionHint(kind: string | undefined, code: string | undefined): string {

@@ -3,7 +3,6 @@ import type { Schedule } from '~/api/schema';
 import {
   bodyOf,
   copiesTighter,
-  copiesWrong,
   draftOf,
   faults,
   flippedDays,
@@ -58,7 +57,7 @@ it('knows times between the hours', () => {
 it('asks for no days where generations are kept', () => {
   const draft = { ...draftOf(undefined, 'UTC', ['local'], DEFAULTS), name: 'old', keepDays: '' };
   expect(faults(draft, []).retention).toBeDefined();
-  expect(faults(draft, [], undefined, { retention: { gfs: { daily: 7 } } } as never)).toEqual({});
+  expect(faults(draft, [], { retention: { gfs: { daily: 7 } } } as never)).toEqual({});
 });
 
 it('keeps days and hours in their order', () => {
@@ -96,13 +95,7 @@ it('knows a tighter retention', () => {
 
 it('finds each fault under its field', () => {
   const empty = { ...draftOf(undefined, 'UTC', [], DEFAULTS), days: [], hours: [], keepDays: '' };
-  expect(Object.keys(faults(empty, [])).toSorted()).toEqual([
-    'days',
-    'hours',
-    'name',
-    'retention',
-    'storages',
-  ]);
+  expect(Object.keys(faults(empty, [])).toSorted()).toEqual(['days', 'hours', 'name', 'retention']);
   const good = { ...draftOf(undefined, 'Europe/Berlin', ['local'], DEFAULTS), name: 'nightly' };
   expect(faults(good, [])).toEqual({});
   expect(faults(good, ['nightly']).name).toContain('already');
@@ -172,18 +165,16 @@ it('keeps copies for a shorter time, and what waits waiting', () => {
   ).toBe('Every day at 03:00 (UTC), keeps the newest 3 backups (local, far)');
 });
 
-it('holds copies to what the backup is kept, where that is by days alone', () => {
-  const draft = { ...draftOf(spread, 'UTC', [], DEFAULTS), copyDays: { local: 120 } };
-  expect(Object.keys(copiesWrong(draft, spread).of)).toEqual(['local']);
-  expect(faults(draft, []).copies).toBeDefined();
-  expect(copiesWrong({ ...draft, keepLast: 10 }, spread)).toEqual({ of: {} });
-  expect(
-    copiesWrong(draft, { ...spread, retention: { days: 90, gfs: { weekly: 4 } } } as never),
-  ).toEqual({ of: {} });
-  expect(copiesWrong({ ...draft, copyDays: { local: 7, far: 30 } }, spread).rule).toBeDefined();
-  expect(copiesWrong({ ...draft, copyDays: { local: 7 } }, spread, ['far']).rule).toContain(
-    'snapshots',
-  );
+it('leaves the rules for copies to the server, but drops no text', () => {
+  const draft = draftOf(spread, 'UTC', [], DEFAULTS);
+  expect(faults({ ...draft, copyDays: { local: 120, far: 30 } }, []).copies).toBeUndefined();
+  expect(faults({ ...draft, copyDays: { local: 'soon' } }, []).copies).toBeDefined();
+});
+
+it('lets the server choose the storages of a new schedule only', () => {
+  const draft = draftOf(undefined, 'UTC', [], DEFAULTS);
+  expect(bodyOf(draft)).not.toHaveProperty('storages');
+  expect(faults(draft, [], spread).storages).toBeDefined();
 });
 
 it('knows where copies go sooner than before', () => {

@@ -10,8 +10,7 @@ import type {
 } from '~/api/schema';
 import {
   copyBodyOf,
-  copyFaults,
-  hasFaults,
+  hasUnreadableDays,
   placesText,
   shortened,
   type DaysOf,
@@ -206,7 +205,7 @@ export interface Draft extends When {
   stopNodes?: boolean;
 }
 
-/** A new schedule begins with the `usual` storages of its cluster or group. */
+/** A new schedule begins with the `usual` storages, which are those of its cluster. A group has none. */
 export function draftOf(
   s: Schedule | undefined,
   zone: string,
@@ -251,26 +250,10 @@ const rulesOutsideForm = (before: Schedule | undefined): Partial<Retention> =>
 export const hasOtherRules = (before: Schedule | undefined): boolean =>
   Object.keys(rulesOutsideForm(before)).length > 0;
 
-/** Validates the days of the copies. `snapshots` are the names of the snapshot storages. */
-export function copiesWrong(
-  d: Draft,
-  before?: Schedule,
-  snapshots: readonly string[] = [],
-): ReturnType<typeof copyFaults> {
-  const byDays = positiveInteger(d.keepLast) === undefined && !hasOtherRules(before);
-  return copyFaults({
-    places: d.storages,
-    days: d.copyDays,
-    snapshots,
-    most: byDays ? positiveInteger(d.keepDays) : undefined,
-  });
-}
-
 /** Validates the form and returns an error for each invalid field. `taken` are the names in use, and `before` is the saved schedule. */
 export function faults(
   d: Draft,
   taken: readonly string[],
-  copies = copiesWrong(d),
   before?: Schedule,
 ): Partial<
   Record<'name' | 'days' | 'hours' | 'timeZone' | 'retention' | 'storages' | 'copies', string>
@@ -290,8 +273,9 @@ export function faults(
     !hasOtherRules(before)
   )
     out.retention = 'Enter the number of days or the number of backups to keep.';
-  if (d.storages.length === 0) out.storages = 'Choose at least one storage.';
-  if (hasFaults(copies))
+  // A new schedule may leave the storages to the server.
+  if (before && d.storages.length === 0) out.storages = 'Choose at least one storage.';
+  if (hasUnreadableDays({ places: d.storages, days: d.copyDays }))
     out.copies = 'Enter a valid number of days for each storage, or leave its field empty.';
   return out;
 }

@@ -1,4 +1,4 @@
-import type { Cluster, Storage } from '~/api/schema';
+import type { Storage } from '~/api/schema';
 
 /** The storage that each project begins with. */
 export const LOCAL = 'local';
@@ -11,20 +11,6 @@ export const offsiteNames = (all: readonly Storage[]): string[] =>
     .filter((s) => s.offsite && takesBackups(s))
     .toSorted((a, b) => a.id.localeCompare(b.id))
     .map((s) => s.name);
-
-/** The storages that the server gives a new cluster. */
-export const defaultStorages = (offsite: readonly string[]): string[] => [
-  LOCAL,
-  ...offsite.slice(0, 1),
-];
-
-/** The storages that all of these clusters use, or `local` if there are none. The server gives them to a new schedule. */
-export function sharedStorages(clusters: readonly Pick<Cluster, 'storages'>[]): string[] {
-  const shared = (clusters[0]?.storages ?? []).filter((name) =>
-    clusters.every((c) => c.storages?.includes(name)),
-  );
-  return shared.length > 0 ? shared : [LOCAL];
-}
 
 export const sameStorages = (a: readonly string[], b: readonly string[]): boolean =>
   a.length === b.length && a.every((name) => b.includes(name));

@@ -3,17 +3,17 @@ import { Checkbox, MultiSelect, Stack, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { newIdempotencyKey } from '~/api/client';
 import type { Cluster } from '~/api/schema';
-import { CopyDays, copyBodyOf, copyFaults, hasFaults, type DaysOf } from '~/features/copies';
+import { CopyDays, copyBodyOf, hasUnreadableDays, type DaysOf } from '~/features/copies';
 import { useDefaults } from '~/features/defaults';
 import { useDraft } from '~/shared/lib/draft';
 import { asSentence, withActions } from '~/shared/lib/messages';
-import { sharedStorages, storagesUnlessDefault } from '~/shared/lib/storageList';
+import { storagesUnlessDefault } from '~/shared/lib/storageList';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DaysInput } from '~/shared/ui/DaysInput';
 import { errorAt } from '~/shared/ui/FieldError';
 import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
-import { snapshotStoragesQuery, stopPlanQuery, storageNamesQuery, useBackUp } from '../queries';
+import { stopPlanQuery, storageNamesQuery, useBackUp } from '../queries';
 import { useEngine } from './useEngine';
 
 /** Starts a manual backup. Every field has a default, so the Enter key alone starts it. */
@@ -33,7 +33,7 @@ export function BackUpDialog({
     defaults.backup_days,
   );
   const [keep, setKeep] = useDraft(`backup-${cluster.name}-keep`, false);
-  const defaultStorages = sharedStorages([cluster]);
+  const defaultStorages = cluster.storages ?? [];
   const [chosen, setChosen] = useDraft<string[] | undefined>(
     `backup-${cluster.name}-chosen`,
     undefined,
@@ -43,7 +43,6 @@ export function BackUpDialog({
   // The copy in a storage can be kept for fewer days than the backup.
   const [copyDays, setCopyDays] = useDraft<DaysOf>(`backup-${cluster.name}-copy-days`, {});
   const { data: storageNames } = useQuery(storageNamesQuery(project));
-  const { data: snapshots } = useQuery(snapshotStoragesQuery(project));
   const engine = useEngine(project, cluster);
   const note = engine?.backup_note;
   // Some engines back up their messages only while all nodes are stopped.
@@ -53,12 +52,6 @@ export function BackUpDialog({
   const [key] = useState(newIdempotencyKey);
   const act = useBackUp(project, cluster.name);
   const hasInvalidDays = !keep && (typeof days !== 'number' || days < 1);
-  const copyErrors = copyFaults({
-    places: storages,
-    days: copyDays,
-    snapshots,
-    most: keep || hasInvalidDays ? undefined : Number(days),
-  });
 
   const copyRetention = copyBodyOf({ places: storages, days: copyDays });
   const confirm = () =>
@@ -86,7 +79,7 @@ export function BackUpDialog({
       blocked={
         hasInvalidDays
           ? 'Enter the number of days to keep the backup.'
-          : hasFaults(copyErrors)
+          : hasUnreadableDays({ places: storages, days: copyDays })
             ? 'Enter a valid number of days for each storage, or leave its field empty.'
             : noStorage
       }
@@ -149,7 +142,6 @@ export function BackUpDialog({
           places={storages}
           days={copyDays}
           onChange={setCopyDays}
-          faults={copyErrors}
           refused={errorAt(act.error, 'copy_retention')}
         />
       </Stack>

@@ -4,7 +4,8 @@ import { useQuery } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
 import { newIdempotencyKey } from '~/api/client';
 
-import { suggestedWindow, timeZone, WindowFields } from '~/features/maintenance';
+import { useDefaults } from '~/features/defaults';
+import { timeZone, unsetWindow, WindowFields } from '~/features/maintenance';
 import { useFreshPrices } from '~/features/providers';
 import { MAX_SHARD_REPLICAS, MAX_SHARDS } from '~/shared/lib/shards';
 import { Advanced } from '~/shared/ui/Advanced';
@@ -55,11 +56,10 @@ export function CreateName({
   const [key] = useState(newIdempotencyKey);
   const [showsNameFault, setShowsNameFault] = useState(false);
 
+  const defaults = useDefaults();
   const canUpgrade = choice.engine.capabilities.includes('auto_upgrade');
-  const maintenance = options.maintenance ?? {
-    ...suggestedWindow(canUpgrade, timeZone()),
-    on: false,
-  };
+  const maintenance =
+    options.maintenance ?? unsetWindow(defaults.maintenance_window, timeZone(), canUpgrade);
   const act = useCreateCluster(project);
   const navigate = useNavigate();
   const form = useRef<HTMLFormElement>(null);

@@ -14,7 +14,6 @@ import { PlanText } from '~/shared/ui/PlanText';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { rebuildOf, versionsOf, versionText } from '../catalogue';
-import { newerVersions } from '../model';
 import {
   enginesQuery,
   undoUpgradePlanQuery,
@@ -46,10 +45,9 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
   const engine = engines?.items.find((e) => e.name === cluster.engine);
   // A rebuild is the cluster's own version with newer libraries.
   const rebuild = rebuildOf(engine, cluster.version, cluster.build);
-  const versions = [
-    ...newerVersions(engine ? versionsOf(engine) : [], cluster.version),
-    ...(rebuild ? [rebuild] : []),
-  ];
+  const versions = (engine ? versionsOf(engine) : []).flatMap((version) =>
+    version === cluster.version ? (rebuild ?? []) : version,
+  );
   const label = (value: string) =>
     value === rebuild
       ? `${cluster.version} with newer libraries`
@@ -67,8 +65,8 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
     `upgrade-${cluster.name}-window-text`,
     defaults.maintenance_window,
   );
-  // The default is the rebuild, or else the first newer version that is already installed.
-  const to = chosen ?? rebuild ?? versions.find((v) => engine?.versions.includes(v)) ?? versions[0];
+  // The dry run says whether the cluster can be upgraded to the chosen version.
+  const to = versions.find((version) => version === chosen);
   const { data, error, isLoading, refetch } = useQuery(
     upgradePlanQuery(project, cluster.name, to, when === 'rehearse'),
   );
@@ -78,10 +76,11 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
   const minor = data?.plan.kind === 'update_cluster';
   // The user need not type the cluster's name for a minor upgrade without warnings.
   const isHarmless = minor && data?.plan.warnings.length === 0;
-  const noNewerVersion =
-    engines && to === undefined
-      ? `No newer version of ${engineTitle(cluster.engine)} is installed on the host that runs Mainstay.`
+  const noOtherVersion =
+    engines && versions.length === 0
+      ? `No other version of ${engineTitle(cluster.engine)} is installed on the host that runs Mainstay.`
       : undefined;
+  const noChoice = to === undefined ? (noOtherVersion ?? 'Choose a version.') : undefined;
   const request = {
     to,
     rehearse_only: when === 'rehearse',
@@ -97,7 +96,7 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
       busy={act.isPending}
       error={act.error}
       blocked={
-        noNewerVersion ?? (error ? error.message : data ? undefined : 'Checking what will change…')
+        noChoice ?? (error ? error.message : data ? undefined : 'Checking what will change…')
       }
       onConfirm={() =>
         act.mutate(
@@ -106,20 +105,22 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
         )
       }
     >
-      {noNewerVersion ? (
-        <Sentence tone="idle">{noNewerVersion} Install a newer one first.</Sentence>
+      {noOtherVersion ? (
+        <Sentence tone="idle">{noOtherVersion} Install a newer one first.</Sentence>
       ) : null}
-      {to === undefined ? null : (
+      {versions.length === 0 ? null : (
         <Select
           label="New version"
           data={choices}
-          value={to}
+          description={`The cluster has version ${cluster.version}.`}
+          placeholder="Choose a version"
+          value={to ?? null}
           onChange={setChosen}
           allowDeselect={false}
         />
       )}
       {cluster.build && engine?.builds?.length ? <UpdateEngines engine={cluster.engine} /> : null}
-      {minor || noNewerVersion ? null : (
+      {minor || noChoice ? null : (
         <Radio.Group
           label="When"
           description="A rehearsal first tries the upgrade with the newest backup."

@@ -2,10 +2,9 @@ import { createElement } from 'react';
 import { MantineProvider } from '@mantine/core';
 import { renderToStaticMarkup } from 'react-dom/server';
 import { expect, it } from 'vitest';
-import { copyFaults } from '../model';
 import { CopyDays } from './CopyDays';
 
-const drawn = (places: string[], days: Record<string, number>, refused?: string) =>
+const drawn = (places: string[], days: Record<string, number | string>, refused?: string) =>
   renderToStaticMarkup(
     createElement(
       MantineProvider,
@@ -14,7 +13,6 @@ const drawn = (places: string[], days: Record<string, number>, refused?: string)
         places,
         days,
         onChange: () => {},
-        faults: copyFaults({ places, days, most: 90 }),
         refused,
       }),
     ),
@@ -25,17 +23,12 @@ it('asks for each storage, where there is more than one', () => {
   const html = drawn(['local', 'far'], { local: 7 });
   for (const storage of ['local', 'far']) expect(html).toContain(`Keep copies in ${storage} for`);
   expect(html).toContain('value="7 days"');
-  expect(html).not.toContain('role="alert"');
+  expect(html).not.toContain('aria-invalid="true"');
 });
 
-it('says the rule, the fault of one storage, and what the server refused', () => {
-  expect(drawn(['local', 'far'], { local: 7, far: 30 })).toMatch(
-    /role="alert"[^>]*>At least one storage must keep/,
-  );
-  const html = drawn(['local', 'far'], { local: 100 });
-  expect(html).toContain('aria-invalid="true"');
-  expect(html).toContain('A copy cannot be kept longer');
+it('marks text that is no number, and shows what the server refused', () => {
+  expect(drawn(['local', 'far'], { local: 'soon' })).toContain('aria-invalid="true"');
   expect(drawn(['local', 'far'], { local: 7 }, 'storage far: not now')).toMatch(
-    /role="alert"[^>]*>storage far: not now/,
+    /-fault"[^>]*>storage far: not now/,
   );
 });

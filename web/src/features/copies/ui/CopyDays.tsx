@@ -1,5 +1,5 @@
 import { useId, type ReactNode } from 'react';
-import { daysIn, type CopyFaults, type DaysOf } from '../model';
+import { daysIn, isUnreadable, type DaysOf } from '../model';
 import classes from './CopyDays.module.css';
 import { DaysInput } from '~/shared/ui/DaysInput';
 
@@ -8,21 +8,19 @@ interface Props {
   places: readonly string[];
   days: DaysOf;
   onChange: (days: DaysOf) => void;
-  faults: CopyFaults;
   /** The server's error about these fields. */
   refused?: ReactNode;
 }
 
 /** The fields for keeping the copy in a storage for less time than its backup. They need at least two storages. */
-export function CopyDays({ places, days, onChange, faults, refused }: Props) {
+export function CopyDays({ places, days, onChange, refused }: Props) {
   const id = useId();
   if (places.length < 2) return null;
-  const error = faults.rule ?? refused;
   return (
     <div
       role="group"
       aria-labelledby={`${id}-name`}
-      aria-describedby={error ? `${id}-hint ${id}-fault` : `${id}-hint`}
+      aria-describedby={refused ? `${id}-hint ${id}-fault` : `${id}-hint`}
     >
       <div id={`${id}-name`} className={classes.name}>
         Shorter retention for copies
@@ -38,13 +36,13 @@ export function CopyDays({ places, days, onChange, faults, refused }: Props) {
             placeholder="as long as the backup"
             value={daysIn(days, s)}
             onChange={(typed) => onChange({ ...days, [s]: typed })}
-            error={Object.hasOwn(faults.of, s) ? faults.of[s] : undefined}
+            error={isUnreadable(days, s) ? 'Enter a number of days, such as 14 or 2w.' : undefined}
           />
         ))}
       </div>
-      {error ? (
-        <p id={`${id}-fault`} role={faults.rule ? 'alert' : undefined} className={classes.fault}>
-          {error}
+      {refused ? (
+        <p id={`${id}-fault`} className={classes.fault}>
+          {refused}
         </p>
       ) : null}
     </div>

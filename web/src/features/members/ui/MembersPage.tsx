@@ -18,7 +18,7 @@ import { PlanText } from '~/shared/ui/PlanText';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { Time } from '~/shared/ui/Time';
-import { lastOwner, roles } from '../model';
+import { roles } from '../model';
 import { membersQuery, removalPlanQuery, useRemoveMember, useSetRole } from '../queries';
 import { Invitations } from './Invitations';
 import { InviteDialog } from './InviteDialog';
@@ -48,9 +48,7 @@ export function MembersPage() {
   );
   // Returns why the member's role cannot be changed and the member cannot be removed, or `undefined`.
   const lockReason = (m: Member) =>
-    m.direct_role === null
-      ? 'This role comes from a group of the identity provider.'
-      : lastOwner(members, m, project);
+    m.direct_role === null ? 'This role comes from a group of the identity provider.' : undefined;
   const role = (m: Member) => {
     const why = lockReason(m);
     if (!owner || why) return <span title={why}>{m.role}</span>;

@@ -181,6 +181,8 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
     );
   const plan = data?.plan;
   const refusal = [error, run.error].find((e) => isProblem(e));
+  // No option overrides this refusal.
+  const isRefusedAsPrimary = refusal?.code === 'is_primary';
   const mayHaveOnlyCopy = [error, run.error].some(
     (e) => isProblem(e) && ['only_copy', 'coverage_unknown', 'would_lose_data'].includes(e.code),
   );
@@ -205,7 +207,7 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
       }
       onConfirm={confirm}
     >
-      {force || (node && !currentNode) ? null : (
+      {force || isRefusedAsPrimary || (node && !currentNode) ? null : (
         <p style={{ margin: 0 }}>{describeAction(verb, cluster, keepsSessions, currentNode)}</p>
       )}
       {inShard && verb === 'add' ? (
@@ -280,7 +282,7 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
       ) : (
         <ActError error={error} />
       )}
-      {verb === 'promote' && (force || error || mayHaveOnlyCopy) ? (
+      {verb === 'promote' && (force || (error && !isRefusedAsPrimary) || mayHaveOnlyCopy) ? (
         <Checkbox
           label={PROMOTE_ANYWAY}
           description={promotionHint(plan?.kind, refusal?.code)}

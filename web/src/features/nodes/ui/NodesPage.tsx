@@ -8,7 +8,7 @@ import { placeText, useHosts } from '~/features/hosts';
 import { PlannedMaintenance } from '~/features/maintenance';
 import { UsageText, useUsage, type NodeUsage, type Resource } from '~/features/metrics';
 import { useKeys } from '~/shared/lib/hotkeys';
-import { nodeLook, resyncBlocked, roleText } from '~/shared/lib/nodes';
+import { isMultiPrimary, nodeLook, resyncBlocked, roleText } from '~/shared/lib/nodes';
 import { trouble } from '~/shared/lib/statuses';
 import { useTitle } from '~/shared/lib/title';
 import { useMay } from '~/shared/lib/role';
@@ -20,7 +20,7 @@ import { ViewTabs } from '~/shared/ui/Tabs';
 import { Time } from '~/shared/ui/Time';
 import { clean, sortOf, sortText } from '~/search';
 import { Message } from '~/shared/ui/Message';
-import { planName, promoteBlocked, removeBlocked } from '../model';
+import { planName } from '../model';
 import { NodeDrawer } from './NodeDrawer';
 import { TakeoverCard } from './TakeoverCard';
 import { TakeoverTimeline } from './TakeoverTimeline';
@@ -245,19 +245,18 @@ function useNodeMenu(
     const items: (MenuItem | false)[] = [
       { label: 'Logs', onClick: () => showLogs(n.name) },
       { label: 'Metrics', onClick: () => showMetrics(n.name) },
-      admin && {
-        label: 'Promote…',
-        divided: true,
-        blocked: promoteBlocked(cluster, n),
-        onClick: () => open({ what: 'promote', node: n.name }),
-      },
+      admin &&
+        !isMultiPrimary(cluster) && {
+          label: 'Promote…',
+          divided: true,
+          onClick: () => open({ what: 'promote', node: n.name }),
+        },
       operator && { label: 'Restart…', onClick: () => open({ what: 'reboot', node: n.name }) },
       admin &&
         severalHosts && { label: 'Move…', onClick: () => open({ what: 'move', node: n.name }) },
       admin && {
         label: 'Remove…',
         danger: true,
-        blocked: removeBlocked(cluster, n),
         onClick: () => open({ what: 'remove', node: n.name }),
       },
     ];

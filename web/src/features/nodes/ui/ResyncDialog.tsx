@@ -78,7 +78,7 @@ export function ResyncDialog({
         {sharded ? 'the primary of their shard' : (primary?.name ?? 'the primary')}, one node at a
         time.{' '}
         {rewind
-          ? 'Writes that exist only on a fenced node are kept aside for 3 days.'
+          ? 'Writes that exist only on a fenced node are kept aside on its host.'
           : 'Writes that exist only on these nodes will be lost. The old data is kept until the copies are healthy.'}
       </p>
       <Checkbox.Group

@@ -7,7 +7,6 @@ import { count } from '~/shared/lib/bytes';
 import { useClock } from '~/shared/lib/clock';
 import { asSentence } from '~/shared/lib/messages';
 import { serverNow, useNow } from '~/shared/lib/now';
-import { sharedStorages } from '~/shared/lib/storageList';
 import { ErrorMessage, Message } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -61,7 +60,7 @@ export function PointInTimeLine({ project, cluster }: { project: string; cluster
           project={project}
           cluster={cluster.name}
           kept={pitr}
-          usual={sharedStorages([cluster])}
+          usual={cluster.storages ?? []}
           tag={pitr.tag}
           onStale={() => void query.refetch()}
           onClose={() => setOpen(false)}
@@ -80,13 +79,14 @@ function PitrStatus({ kept: pitr }: { kept: PointInTime }) {
   const from = window ? inWords(window.from, now, clock) : '';
   const period =
     window && pitr.waiting ? `from ${from} to ${inWords(window.to, now, clock)}` : `since ${from}`;
+  const retention = pitr.keep_days ? `, kept ${count(pitr.keep_days, 'day')}` : '';
   const gaps =
     window && window.gaps.length > 0 ? `, except ${count(window.gaps.length, 'gap')}` : '';
   return (
     <>
       <Sentence tone={keepingTone(pitr)}>
         {pitr.on
-          ? `${window ? `PITR on: any second ${period}${gaps}` : 'PITR starting, available after the next backup'}, kept ${count(pitr.keep_days ?? 7, 'day')}`
+          ? `${window ? `PITR on: any second ${period}${gaps}` : 'PITR starting, available after the next backup'}${retention}`
           : window
             ? `PITR off. You can restore to any second from ${from} to ${inWords(window.to, now, clock)}${gaps}.`
             : 'PITR off. You can restore only to the time of a backup.'}

@@ -4,7 +4,7 @@ import { useQuery } from '@tanstack/react-query';
 import type { Cluster } from '~/api/schema';
 import { NoOffsiteWarning, storageNamesQuery } from '~/features/clusters';
 import { useDraft } from '~/shared/lib/draft';
-import { sameStorages, sharedStorages } from '~/shared/lib/storageList';
+import { sameStorages } from '~/shared/lib/storageList';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { useSetStorages } from '../queries';
@@ -25,7 +25,7 @@ export function StoragesRow({ project, cluster }: Props) {
   );
   return (
     <Row label="Storages" action={action}>
-      Backups go to {sharedStorages([cluster]).join(' and ')} by default.
+      Backups go to {cluster.storages?.join(' and ')} by default.
       {open ? (
         <StoragesDialog project={project} cluster={cluster} onClose={() => setOpen(false)} />
       ) : null}
@@ -34,7 +34,7 @@ export function StoragesRow({ project, cluster }: Props) {
 }
 
 function StoragesDialog({ project, cluster, onClose }: Props & { onClose: () => void }) {
-  const current = sharedStorages([cluster]);
+  const current = cluster.storages ?? [];
   const [chosen, setChosen] = useDraft('backup-storages', current);
   const { data: all } = useQuery(storageNamesQuery(project));
   const act = useSetStorages(project, cluster.name);

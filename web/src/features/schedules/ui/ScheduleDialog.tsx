@@ -13,17 +13,11 @@ import { useDebouncedValue } from '@mantine/hooks';
 import { useQuery } from '@tanstack/react-query';
 import { newIdempotencyKey } from '~/api/client';
 import type { Overlap, Schedule, SchedulePreview } from '~/api/schema';
-import {
-  clustersQuery,
-  snapshotStoragesQuery,
-  storageNamesQuery,
-  useEngine,
-} from '~/features/clusters';
+import { clustersQuery, storageNamesQuery, useEngine } from '~/features/clusters';
 import { CopyDays } from '~/features/copies';
 import { useDefaults } from '~/features/defaults';
 import { count } from '~/shared/lib/bytes';
 import { useDraft } from '~/shared/lib/draft';
-import { sharedStorages } from '~/shared/lib/storageList';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DaysInput } from '~/shared/ui/DaysInput';
 import { errorAt, useIsShownAtField } from '~/shared/ui/FieldError';
@@ -34,7 +28,6 @@ import { Time } from '~/shared/ui/Time';
 import {
   bodyOf,
   copiesTighter,
-  copiesWrong,
   draftOf,
   faults,
   hasOtherRules,
@@ -81,13 +74,13 @@ export function ScheduleDialog(props: Props) {
       {...props}
       mayStop={engine?.capabilities?.includes('stopped_backups') ?? false}
       storages={storages}
-      usual={sharedStorages(clusters.items.filter((c) => props.members.includes(c.name)))}
+      usual={owner?.storages ?? []}
     />
   );
 }
 
 /**
- * The form. `usual` are the default storages of a new schedule, and `mayStop` says whether the engine can be backed up with its nodes
+ * The form. `usual` are the storages of the schedule's cluster, and `mayStop` says whether the engine can be backed up with its nodes
  * stopped.
  */
 function ScheduleForm({
@@ -111,9 +104,7 @@ function ScheduleForm({
     setDraft((before) => ({ ...before, ...part }));
     if (set.error) set.reset();
   };
-  const { data: snapshots } = useQuery(snapshotStoragesQuery(project));
-  const copyErrors = copiesWrong(draft, schedule, snapshots);
-  const fieldErrors = faults(draft, schedule ? [] : all.map((s) => s.name), copyErrors, schedule);
+  const fieldErrors = faults(draft, schedule ? [] : all.map((s) => s.name), schedule);
   const shownErrors = tried ? fieldErrors : {};
   const save = () => {
     setTried(true);
@@ -122,9 +113,10 @@ function ScheduleForm({
   };
   const isValid = Object.keys(fieldErrors).every((field) => field === 'name');
   const [settled] = useDebouncedValue(draft, 300);
-  const previewBody = bodyOf({ ...settled, name: 'preview' }, schedule);
+  const previewBody = bodyOf({ ...settled, name: 'preview' }, schedule, usual);
   const preview = useQuery(previewQuery(project, of, previewBody, isValid));
   const refused = (...fields: string[]) => errorAt(set.error ?? preview.error, ...fields);
+  const isLeftToServer = !schedule && usual.length === 0 && draft.storages.length === 0;
   const title = schedule ? `Edit the schedule ${schedule.name}` : `Add a schedule to ${of.name}`;
   return (
     <ConfirmDialog
@@ -175,12 +167,18 @@ function ScheduleForm({
           />
           <MultiSelect
             label="Storages"
+            placeholder={isLeftToServer ? 'Automatic' : undefined}
             data={[...storages]}
             value={draft.storages}
             onChange={(next) => change({ storages: next })}
             error={shownErrors.storages ?? refused('storages')}
           />
         </Group>
+        {isLeftToServer ? (
+          <Sentence tone="idle">
+            Backups go to the storages that all members use. If there are none, they go to local.
+          </Sentence>
+        ) : null}
         <Group grow align="flex-start">
           <DaysInput
             label="Keep for"
@@ -203,7 +201,6 @@ function ScheduleForm({
           places={draft.storages}
           days={draft.copyDays}
           onChange={(copyDays) => change({ copyDays })}
-          faults={copyErrors}
           refused={refused('copy_retention')}
         />
         <Radio.Group

@@ -3,10 +3,11 @@ import { useQuery } from '@tanstack/react-query';
 import { entryOf } from '~/api/enums';
 import type { Cluster } from '~/api/schema';
 import { enginesQuery } from '~/features/clusters';
+import { useDefaults } from '~/features/defaults';
 import {
   savedWindow,
-  suggestedWindow,
   timeZone,
+  unsetWindow,
   useSetWindow,
   windowBody,
   WindowFields,
@@ -27,6 +28,7 @@ const TONES = { idle: 'idle', done: 'good', skipped: 'warn', failed: 'bad' } as 
 /** When Mainstay may update and restart the cluster, and what it did the last time. */
 export function MaintenanceCard({ project, cluster: c }: { project: string; cluster: Cluster }) {
   const engine = useQuery(enginesQuery(project)).data?.items.find((e) => e.name === c.engine);
+  const defaults = useDefaults();
   const admin = useMay('admin');
   const [draft, setDraft] = useDraft<WindowChoice | undefined>('window', undefined);
   const set = useSetWindow(project, c.name);
@@ -34,7 +36,7 @@ export function MaintenanceCard({ project, cluster: c }: { project: string; clus
   const canUpgrade = engine.capabilities.includes('auto_upgrade');
   const saved = c.maintenance_window
     ? savedWindow(c.maintenance_window)
-    : { ...suggestedWindow(canUpgrade, timeZone()), on: false };
+    : unsetWindow(defaults.maintenance_window, timeZone(), canUpgrade);
   const choice = draft ?? saved;
   const same = JSON.stringify(windowBody(choice)) === JSON.stringify(windowBody(saved));
   const next = c.maintenance_window?.next_begins_at;
