@@ -391,6 +391,12 @@ async fn the_last_owner_and_the_last_administrator_stay() {
             "last_owner",
         ),
         ("DELETE", format!("/projects/default/members/{id}"), Value::Null, "last_owner"),
+        (
+            "DELETE",
+            format!("/projects/default/members/{id}?dry_run=true"),
+            Value::Null,
+            "last_owner",
+        ),
         ("PATCH", "/users/ada".into(), json!({ "administrator": false }), "last_admin"),
         ("PATCH", "/users/ada".into(), json!({ "disabled": true }), "last_admin"),
         ("DELETE", "/users/ada".into(), json!({ "confirm": "Ada" }), "last_admin"),

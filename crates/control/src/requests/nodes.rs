@@ -454,6 +454,10 @@ pub async fn find_removable<'a>(app: &App, topology: &'a Topology, node: &str) -
         let why =
             format!("{} is the only node of its shard; remove shards with {change}", node.name);
         return Err(Error::conflict(ErrorCode::IsPrimary, why).with_action(change));
+    } else if topology.nodes.len() == 1 {
+        let delete = ActionKind::DeleteCluster.on(&cluster.name);
+        let why = format!("{} is the cluster's only node; to remove it, run {delete}", node.name);
+        return Err(Error::conflict(ErrorCode::IsPrimary, why).with_action(delete));
     } else if topology.is_primary(node) {
         return Err(Error::conflict(
             ErrorCode::IsPrimary,
