@@ -186,6 +186,8 @@ describe('changes of a cluster, up to its deletion', () => {
     expect(await ask.button('Delete cluster').isDisabled()).toBe(true);
     await ask.type('orders-db');
     await page.screenshot({ path: join(SHOTS, 'delete.png') });
+    // Without the stream, the page learns of the deletion from these answers.
+    expectComplaints(page, /404.*orders-db/);
     await ask.confirm('Delete cluster');
     await page.getByRole('button', { name: 'Restore cluster' }).waitFor({ timeout: 180_000 });
     await page.getByText(/You can restore it until/).waitFor();

@@ -32,9 +32,11 @@ fn write_file(m: &Mainstay, name: &str, content: &str) -> String {
     path.display().to_string()
 }
 
-/// Starts a migration whose source, the cluster's own endpoint, refuses the marked password.
-fn import_with_wrong_password(m: &Mainstay, scheme: &str) {
-    let Credentials { user, host, port, .. } = m.credentials("shop");
+/// Starts a migration whose source, a cluster of another installation, refuses the marked password.
+fn import_with_wrong_password(m: &Mainstay, engine: &str, scheme: &str) {
+    let source = start_with_engine(engine).unwrap();
+    source.cli(&["cluster", "create", "old", "--engine", engine]);
+    let Credentials { user, host, port, .. } = source.credentials("old");
     let from = format!("{scheme}://{user}@{host}:{port}");
     let file = write_file(m, "password", PASSWORD);
     let start = ["migration", "start", "shop", "--from", &from, "--password-file", &file, "--yes"];
@@ -83,7 +85,7 @@ fn redis() {
 fn etcd() {
     let Some(m) = start_with_engine("etcd") else { return };
     let mut audience = create_shop(&m, "etcd", &[]);
-    import_with_wrong_password(&m, "etcd");
+    import_with_wrong_password(&m, "etcd", "etcd");
     let file = write_file(&m, "snapshot.db", &VALUE.repeat(1000));
     assert_ne!(m.try_cli(&["migration", "start", "shop", "--file", &file, "--yes"]).code, 0);
 
@@ -131,7 +133,7 @@ fn rabbitmq() {
 fn opensearch() {
     let Some(m) = start_with_engine("opensearch") else { return };
     let mut audience = create_shop(&m, "opensearch", &[]);
-    import_with_wrong_password(&m, "http");
+    import_with_wrong_password(&m, "opensearch", "http");
 
     let (_, impostor) = user_and_impostor(&m, &mut audience);
     let owner = Client::for_cluster(&m, "shop");
@@ -152,7 +154,7 @@ fn opensearch() {
 fn kafka() {
     let Some(m) = start_with_engine("kafka") else { return };
     let mut audience = create_shop(&m, "kafka", &[]);
-    import_with_wrong_password(&m, "kafka");
+    import_with_wrong_password(&m, "kafka", "kafka");
 
     let (_, impostor) = user_and_impostor(&m, &mut audience);
     let owner = Client::for_cluster(&m, "shop");
