@@ -69,11 +69,12 @@ it('sends an existing cluster to a new off-site storage', async () => {
   await world.close(page);
 });
 
-it('gives a new cluster an off-site restore point with the defaults of the wizard', async () => {
+it('gives a new cluster an off-site restore point with the default storages', async () => {
   const page = await world.newPage();
   const clusters = new Clusters(page);
+  // This server makes no first backup by default, but PITR brings one.
   await page.goto(
-    '/p/default/clusters/new?step=3&engine=postgres&version=15&mode=single&name=orders',
+    '/p/default/clusters/new?step=3&engine=postgres&version=15&mode=single&name=orders&pitr=true',
   );
   await page
     .getByRole('region', { name: 'Summary' })

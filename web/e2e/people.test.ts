@@ -116,6 +116,8 @@ it('tells the other tab when one signs out, and when one signs in again', async 
   await other.getByRole('textbox', { name: 'Search parameters' }).fill('work_mem');
   await other.getByRole('textbox', { name: 'work_mem', exact: true }).fill('9MB');
   await page.getByRole('button', { name: /^You:/ }).click();
+  // Requests that are on their way are refused.
+  for (const tab of [page, other]) expectComplaints(tab, /status of 401/);
   await page.getByRole('menuitem', { name: 'Sign out' }).click();
   await page.getByRole('heading', { name: 'Sign in' }).waitFor();
   await other.getByRole('dialog', { name: 'Sign in again' }).waitFor({ timeout: 5000 });

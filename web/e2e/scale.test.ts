@@ -92,7 +92,8 @@ it('draws 500 clusters, and moves little to do so', async () => {
     const list = (await answer.json()) as { items: Thing[] };
     const items = Array.from({ length: 500 }, (_, n) => ({
       ...list.items[0],
-      id: `cl_${n}`,
+      // The real clusters are among them, or their events would add rows.
+      id: list.items[n - 250]?.['id'] ?? `cl_${n}`,
       name: `cluster-${n}`,
     }));
     await route.fulfill({ response: answer, body: JSON.stringify({ ...list, items }) });

@@ -19,8 +19,6 @@ export {
 export { canShard, isAttached } from './catalogue';
 export { modeTitle, needsAttention, recoverabilityOf, toneOf, type EngineTitle } from './model';
 export { pageLabel } from './tabs';
-export { AcceptVulnerabilities } from './ui/AcceptVulnerabilities';
-export { acceptance, vulnerabilitiesOf } from './ui/useCreatePlan';
 export { CaCertificateLink } from './ui/CaCertificateLink';
 export { DialogContext, useDialog, type Dialog } from './ui/dialogContext';
 export { HostFailoverLine } from './ui/HostFailoverLine';

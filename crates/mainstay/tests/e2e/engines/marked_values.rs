@@ -144,9 +144,10 @@ fn opensearch() {
     until("it has the document", || owner.http("GET", &format!("/customers/_doc/{VALUE}"), ""));
     assert_eq!(owner.http("PUT", &path, &json!({ "age": VALUE }).to_string()), None);
     assert_eq!(impostor.http("GET", "/customers", ""), None);
-    // The server's refusal of this query quotes the value.
-    add_assertion(&m, "refused", &format!("count customers age:\"{VALUE}\""), "1");
     fail_assertion(&m, &backup, "count customers", VALUE);
+    // The server's refusal of this query quotes the value.
+    add_assertion(&m, "refused", &format!("count customers ({VALUE}"), "1");
+    assert_ne!(m.try_cli(&["backup", "test", &backup]).code, 0);
     audience.assert_sees_no_marks(&m);
 }
 

@@ -15,6 +15,8 @@ import { ActButton, useBlocked } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
 import type { CreateSearch } from '~/search';
+import { acceptance, vulnerabilitiesOf } from '~/shared/lib/vulnerabilities';
+import { AcceptVulnerabilities } from '~/shared/ui/AcceptVulnerabilities';
 import { errorAt } from '~/shared/ui/FieldError';
 import { modeLabel, modesOf } from '../catalogue';
 import {
@@ -30,10 +32,9 @@ import {
 import { failoverText, SENT_PAST, shardFailoverText } from '../failover';
 import { modeTitle } from '../model';
 import { clustersQuery, useCreateCluster } from '../queries';
-import { AcceptVulnerabilities } from './AcceptVulnerabilities';
 import { CreateBackups, StorageWarnings } from './CreateBackups';
 import type { Part } from './createParts';
-import { acceptance, vulnerabilitiesOf, type CreatePlan } from './useCreatePlan';
+import type { CreatePlan } from './useCreatePlan';
 import classes from './CreateWizard.module.css';
 
 /** The most nodes that a cluster can have besides its first. */

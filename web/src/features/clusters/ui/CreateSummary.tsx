@@ -3,6 +3,7 @@ import { priceText as machinesPrice, sizeText } from '~/features/providers';
 import { count } from '~/shared/lib/bytes';
 import { withActions } from '~/shared/lib/messages';
 import { ErrorMessage, Message } from '~/shared/ui/Message';
+import { vulnerabilitiesOf } from '~/shared/lib/vulnerabilities';
 import { Sentence } from '~/shared/ui/Sentence';
 import {
   nodesOf,
@@ -15,7 +16,7 @@ import {
 } from '../create';
 import { titlesOf } from '../model';
 import { plansQuery } from '../queries';
-import { vulnerabilitiesOf, type CreatePlan } from './useCreatePlan';
+import type { CreatePlan } from './useCreatePlan';
 import classes from './CreateWizard.module.css';
 
 /** The summary beside the steps of the create wizard. `isLast` is true in the last step. */

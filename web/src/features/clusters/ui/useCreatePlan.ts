@@ -1,9 +1,9 @@
 import { useState } from 'react';
 import { useQuery } from '@tanstack/react-query';
-import { isProblem } from '~/api/problem';
 import type { CreateCluster, Plan, Vulnerability } from '~/api/schema';
 import { useFreshPrices } from '~/features/providers';
 import { useMay } from '~/shared/lib/role';
+import { acceptance } from '~/shared/lib/vulnerabilities';
 import type { CreateSearch } from '~/search';
 import { isAttached } from '../catalogue';
 import { dryRunBody, rentBlocked, type Choice } from '../create';
@@ -21,14 +21,6 @@ export interface CreatePlan {
 type Build = Pick<CreateCluster, 'engine' | 'version'>;
 
 const buildOf = ({ engine, version }: Build) => `${engine}@${version ?? ''}`;
-
-/** Returns the vulnerabilities for which a request was refused, if it was. */
-export const vulnerabilitiesOf = (error: unknown): Vulnerability[] | undefined =>
-  isProblem(error) && error.code === 'known_vulnerabilities' ? error.vulnerabilities : undefined;
-
-/** The part of a request that accepts vulnerabilities. */
-export const acceptance = (accepted: readonly Vulnerability[]) =>
-  accepted.length > 0 ? { accept_vulnerabilities: accepted.map(({ id }) => id) } : {};
 
 /** Asks the server for a dry run of the choices. Only those who may create the cluster get one. */
 export function useCreatePlan(

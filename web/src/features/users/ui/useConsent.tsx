@@ -1,6 +1,7 @@
 import { useState } from 'react';
 import type { Vulnerability } from '~/api/schema';
-import { acceptance, AcceptVulnerabilities, vulnerabilitiesOf } from '~/features/clusters';
+import { acceptance, vulnerabilitiesOf } from '~/shared/lib/vulnerabilities';
+import { AcceptVulnerabilities } from '~/shared/ui/AcceptVulnerabilities';
 
 /** Asks for consent after the server has refused a user's key prefixes because of known vulnerabilities. */
 export function useConsent(error: unknown) {

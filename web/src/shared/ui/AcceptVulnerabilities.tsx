@@ -1,7 +1,7 @@
 import { Checkbox, Stack } from '@mantine/core';
 import type { Vulnerability } from '~/api/schema';
-import { Message } from '~/shared/ui/Message';
-import { Sentence } from '~/shared/ui/Sentence';
+import { Message } from './Message';
+import { Sentence } from './Sentence';
 
 interface Props {
   vulnerabilities: readonly Vulnerability[];
