@@ -122,21 +122,17 @@ it('promotes, disables, enables and deletes a user, and shows what ends', async 
   const page = await world.newPage();
   await page.goto('/users');
   const row = page.getByRole('row', { name: /pat@example/ });
-  const open = async (name: string, action: string) => {
+  const open = async (name: string, action: string, expected = `User ${name} will`) => {
     await page.getByRole('button', { name: `More actions for ${name}` }).click();
     await page.getByRole('menuitem', { name: `${action}…` }).click();
     const ask = new Asking(page, `${action}: ${name}`);
-    await ask.dialog.getByText(`User ${name} will`).waitFor();
+    await ask.dialog.getByText(expected).first().waitFor();
     return ask;
   };
 
   expectComplaints(page, /status of 409/);
-  const last = await open(PERSON.name, 'Remove administrator rights');
-  await last.button('Remove administrator rights').click();
-  await last.dialog
-    .getByText(/is the last administrator/)
-    .first()
-    .waitFor();
+  const last = await open(PERSON.name, 'Remove administrator rights', 'is the last administrator');
+  expect(await last.button('Remove administrator rights').isDisabled()).toBe(true);
   await last.confirm('Cancel');
 
   await (await open('pat', 'Make administrator')).confirm('Make administrator');
