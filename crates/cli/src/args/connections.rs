@@ -43,7 +43,7 @@ pub struct Connections {
     /// Show only connections from this IP address
     #[arg(long, value_name = "IP")]
     pub address: Option<String>,
-    /// Show only connections that were not accepted
+    /// Show only connections that the endpoint did not let through; failed logins are not among them
     #[arg(long)]
     pub refused: bool,
     /// Number of lines, 1 to 5000 [default: 100]

@@ -69,16 +69,18 @@ impl Show for ClusterTls {
             ]
         };
         let clients = grid(
-            &["address", "open connections", "last accepted"],
+            &["address", "open connections", "last let through"],
             self.plain_text_clients.iter().map(cells),
         );
         format!("{state}\n\nclients without TLS, now or in the last 7 days:\n{clients}")
     }
 }
 
+const FAILED_LOGINS: &str = "a connection with a failed login counts as let through, not as refused; look for failed logins with `mainstay node logs CLUSTER NODE`";
+
 impl Show for ConnectionLog {
     fn to_text(&self) -> String {
-        let connections = connections_table(&self.entries);
+        let connections = format!("{}\n\n{FAILED_LOGINS}", connections_table(&self.entries));
         match self.logins.as_deref() {
             None => format!("{connections}\n\nthe logins of this cluster are not recorded"),
             Some([]) => connections,
@@ -128,7 +130,7 @@ fn connections_table(entries: &[ConnectionEntry]) -> String {
 
 fn describe_outcome(outcome: ConnectionOutcome) -> &'static str {
     match outcome {
-        ConnectionOutcome::Accepted => "accepted",
+        ConnectionOutcome::Accepted => "let through",
         ConnectionOutcome::NotAllowed => "refused: not in the allow-list",
         ConnectionOutcome::TlsRequired => "refused: TLS is required",
         ConnectionOutcome::HandshakeFailed => "TLS handshake failed",

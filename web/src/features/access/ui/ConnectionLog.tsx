@@ -22,7 +22,7 @@ const endpoints: EnumTable<ConnectionEntry['endpoint'], string> = {
 };
 
 const outcomes: EnumTable<ConnectionEntry['outcome'], string> = {
-  accepted: 'Accepted',
+  accepted: 'Let through',
   not_allowed: 'Refused: not in the allow-list',
   tls_required: 'Refused: TLS is required',
   handshake_failed: 'TLS handshake failed',
@@ -149,6 +149,10 @@ export function ConnectionLog({ project, cluster }: { project: string; cluster: 
                 card={(e) => <Summary entry={e} />}
               />
             )}
+            <Text size="sm" c="dimmed">
+              A connection with a failed login counts as let through, not as refused. Look for
+              failed logins in the cluster’s Logs.
+            </Text>
             {logins?.length ? (
               <>
                 <h3 className={classes.title}>Logins</h3>
