@@ -108,7 +108,7 @@ pub fn require_accepted(
     if vulnerabilities.iter().all(|hole| is_accepted(&hole.id)) {
         return Ok(());
     }
-    let holes = vulnerabilities.iter().map(|hole| format!("{} ({})", hole.text, hole.id));
+    let holes = vulnerabilities.iter().map(|hole| format!("{}: {}", hole.id, hole.text));
     let is_fixed =
         |other: &&EngineBuild| other.vulnerabilities.is_empty() && exposure.holes(other).is_empty();
     let fixed = || engine.builds.iter().filter(is_fixed);
@@ -119,10 +119,14 @@ pub fn require_accepted(
         None if reasons.is_empty() => "No source that is turned on has a fixed build".into(),
         None => format!("No fixed build can be had now: {}", reasons.join("; ")),
     };
+    // The build's label may end with "or later", which would say that no version is fixed.
+    let source = build.source.as_ref().map(|name| format!(" from {name}")).unwrap_or_default();
     let message = format!(
-        "{} has known vulnerabilities that a client can reach: {}. {way_out}. To go on anyway, accept the vulnerabilities by their IDs",
-        build.label(),
-        Vec::from_iter(holes).join("; ")
+        "{} {}{}{source} has known vulnerabilities that a client can reach. {}. {way_out}. To go on anyway, accept the vulnerabilities by their IDs",
+        build.title,
+        build.version,
+        build.extensions_text(),
+        Vec::from_iter(holes).join(". ")
     );
     Err(Error {
         field: Some("accept_vulnerabilities".into()),
@@ -370,6 +374,7 @@ mod tests {
                     .unwrap_err();
             assert_eq!(refusal.vulnerabilities[0].id, "CVE-1");
             assert!(refusal.message.contains("its index expired"), "{refusal}");
+            assert!(refusal.message.contains("18.4 from 18.4 has known"), "{refusal}");
         }
         require_accepted(&engine, &full("18.4b"), Exposure::NewCluster, &[" cve-1".into()])
             .unwrap();
