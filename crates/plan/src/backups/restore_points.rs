@@ -19,6 +19,7 @@ use mainstay_model::{
     backup::{Backup, DEFINITIONS_ONLY, Verification, WITH_MESSAGES},
     group::{GroupBackup, GroupBackupStatus},
     history::{History, HistoryPoint, Lineage},
+    text::pluralize,
     wal::WalPart,
 };
 use std::{
@@ -185,11 +186,18 @@ impl Inventory {
     /// A warning for a restore to `at`, if the cluster can be restored to a later time.
     pub fn newer_data_warning(&self, at: Time, cluster: &ClusterName) -> Option<Message> {
         let newest = self.newest().filter(|point| point.at.seconds_since(at) >= 1.0)?;
+        // The dashboard shows no seconds, so two times of one minute would look the same.
+        let seconds = newest.at.seconds_since(at) as u64;
+        let later = if seconds < 60 {
+            format!(", which is {} later", pluralize(seconds, "second"))
+        } else {
+            String::new()
+        };
         match newest {
             RestorePoint { replays_wal: true, at, .. } => {
                 let option = ActionKind::OptionNewerTime.on(cluster).until(at);
                 let warning = format!(
-                    "newer data is available: the WAL archive reaches {at}. To restore it, choose \
+                    "newer data is available: the WAL archive reaches {at}{later}. To restore it, choose \
                      that point in time ({})",
                     option.command
                 );
@@ -197,7 +205,7 @@ impl Inventory {
             }
             RestorePoint { at, backup, .. } => {
                 let warning =
-                    format!("newer data is available: backup {backup} has the data of {at}");
+                    format!("newer data is available: backup {backup} has the data of {at}{later}");
                 Some(Message::new(warning, [ActionKind::RestoreNewerBackup.target(&backup)]))
             }
         }

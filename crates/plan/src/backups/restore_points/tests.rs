@@ -85,6 +85,8 @@ fn a_restore_of_older_data_is_told_what_is_newer() {
             .is_some_and(|warning| warning.contains(&at(300).format_for_flag()))
     );
     assert_eq!(inventory.newer_data_warning(at(300), &name), None);
+    let close = inventory.newer_data_warning(at(300).plus_seconds(-20), &name).unwrap();
+    assert!(close.contains("which is 20 seconds later"));
 }
 
 #[test]
