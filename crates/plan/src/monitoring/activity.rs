@@ -86,6 +86,10 @@ fn named_result(operation: &OperationView) -> Option<String> {
                 DbUserChange::Set => "was changed",
                 DbUserChange::Rotate => "got a new password",
                 DbUserChange::EndOverlap => "can no longer use its old password",
+                // Mainstay disables a user by itself only when the user expires.
+                DbUserChange::Disable if operation.requested_by == "mainstay" => {
+                    "expired and can no longer log in"
+                }
                 DbUserChange::Disable => "was disabled",
                 DbUserChange::Enable => "was enabled",
                 DbUserChange::Delete => "was deleted",
@@ -197,6 +201,11 @@ mod tests {
             ..operation("set_db_user", None, ExecutionStatus::Succeeded, (0, Some(1)))
         };
         assert_eq!(operation_event(&created).sentence, "database user web was created");
+        let mut disabled = created;
+        disabled.output["change"] = json!("disable");
+        assert_eq!(operation_event(&disabled).sentence, "database user web was disabled");
+        disabled.requested_by = "mainstay".into();
+        assert!(operation_event(&disabled).sentence.contains("web expired"));
         let cancelled = operation("back_up", None, ExecutionStatus::Cancelled, (0, Some(1)));
         assert_eq!(operation_event(&cancelled).sentence, "backup was cancelled");
     }
