@@ -7,6 +7,7 @@ import { newIdempotencyKey } from '~/api/client';
 import type { Cluster } from '~/api/schema';
 import { PlanSelect } from '~/features/maintenance';
 import { useDraft } from '~/shared/lib/draft';
+import { isSent } from '~/shared/lib/sent';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { errorAt } from '~/shared/ui/FieldError';
 import { Message } from '~/shared/ui/Message';
@@ -61,8 +62,7 @@ export function CopyDialog({
   const { name, script, refresh, plan, expires } = draft;
   const latest = draft.data === 'present';
   const masked = script.trim() !== '';
-  // The new cluster is in the list before the dialog closes.
-  const fault = act.isPending
+  const fault = isSent(act)
     ? undefined
     : nameFault(name, clusters?.items.map((other) => other.name) ?? [], project);
 

@@ -7,6 +7,7 @@ import type { Group, GroupBackup, RestoreGroup } from '~/api/schema';
 import { clustersQuery } from '~/features/clusters';
 import { useDraft } from '~/shared/lib/draft';
 import { useMay } from '~/shared/lib/role';
+import { isSent } from '~/shared/lib/sent';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { errorAt } from '~/shared/ui/FieldError';
@@ -38,17 +39,18 @@ export function RestoreGroupDialog({
   // The backup's members count, as the group may have changed since.
   const members = backup.parts.map((part) => part.cluster);
   const hadOthers = membersChange(members, group.members) !== undefined;
+  const act = useRestoreGroup(project, backup.id);
   const fault =
-    where === 'new'
+    where === 'new' && !isSent(act)
       ? suffixFault(suffix, members, clusters?.items.map((c) => c.name) ?? [])
       : undefined;
   const request =
     where === 'members' ? { in_place: true } : fault ? undefined : { new_suffix: `-${suffix}` };
   const [settledRequest] = useDebouncedValue(request, 300);
-  const plan = useQuery(
-    groupRestorePlanQuery(project, backup.id, settledRequest as RestoreGroup | undefined),
-  );
-  const act = useRestoreGroup(project, backup.id);
+  const plan = useQuery({
+    ...groupRestorePlanQuery(project, backup.id, settledRequest as RestoreGroup | undefined),
+    ...(isSent(act) && { enabled: false }),
+  });
   const [key] = useState(newIdempotencyKey);
   const isPlanCurrent = JSON.stringify(request) === JSON.stringify(settledRequest);
   const blocked =

@@ -3,6 +3,7 @@ import { TextInput } from '@mantine/core';
 import { useNavigate } from '@tanstack/react-router';
 import { newIdempotencyKey } from '~/api/client';
 import { useDraft } from '~/shared/lib/draft';
+import { isSent } from '~/shared/lib/sent';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { errorAt } from '~/shared/ui/FieldError';
 import { nameFault } from '../model';
@@ -21,7 +22,7 @@ export function NewProjectDialog({
   const [key] = useState(newIdempotencyKey);
   const navigate = useNavigate();
   const act = useCreateProject();
-  const fault = nameFault(name, taken);
+  const fault = nameFault(name, isSent(act) ? [] : taken);
 
   const create = () => {
     setTried(true);

@@ -9,6 +9,7 @@ import { backupsOfQuery, lacksBackup, restorable, useOlderBackups } from '~/feat
 import { canShard, clustersQuery, useEngine } from '~/features/clusters';
 import { serverNow } from '~/shared/lib/now';
 import { useMay } from '~/shared/lib/role';
+import { isSent } from '~/shared/lib/sent';
 import { useSettled } from '~/shared/lib/settled';
 import { MAX_SHARDS } from '~/shared/lib/shards';
 import { parse } from '~/shared/lib/time';
@@ -136,7 +137,7 @@ function RestoreForm({
     asked.restore === 'newest'
       ? newestGood(backups, cluster.recoverability.backup)
       : backups.find((b) => b.id === asked.restore);
-  const fault = where === 'new' ? nameFault(name, taken, project) : undefined;
+  const fault = where === 'new' ? nameFault(name, isSent(run) ? [] : taken, project) : undefined;
   // A chosen time replaces the backup. An invalid time gives neither, and so no request.
   const source =
     window && at !== undefined
@@ -149,7 +150,10 @@ function RestoreForm({
       ? undefined
       : requestOf({ ...source, where, name, shards, other, method, cluster: cluster.name }, fault);
   const { settled, current } = useSettled(request);
-  const plan = useQuery(restorePlanQuery(project, settled));
+  const plan = useQuery({
+    ...restorePlanQuery(project, settled),
+    ...(isSent(run) && { enabled: false }),
+  });
   // Each plan gets its own idempotency key, so that sending the same plan twice starts one restore.
   const hash = plan.data?.hash;
   const key = useMemo(() => (hash ? newIdempotencyKey() : ''), [hash]);

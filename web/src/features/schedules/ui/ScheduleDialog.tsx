@@ -18,6 +18,7 @@ import { CopyDays } from '~/features/copies';
 import { useDefaults } from '~/features/defaults';
 import { count } from '~/shared/lib/bytes';
 import { useDraft } from '~/shared/lib/draft';
+import { isSent } from '~/shared/lib/sent';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DaysInput } from '~/shared/ui/DaysInput';
 import { errorAt, useIsShownAtField } from '~/shared/ui/FieldError';
@@ -104,7 +105,11 @@ function ScheduleForm({
     setDraft((before) => ({ ...before, ...part }));
     if (set.error) set.reset();
   };
-  const fieldErrors = faults(draft, schedule ? [] : all.map((s) => s.name), schedule);
+  const fieldErrors = faults(
+    draft,
+    schedule || isSent(set) ? [] : all.map((s) => s.name),
+    schedule,
+  );
   const shownErrors = tried ? fieldErrors : {};
   const save = () => {
     setTried(true);
