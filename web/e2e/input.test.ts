@@ -136,7 +136,7 @@ it('creates a cluster with known vulnerabilities only after they are accepted', 
     const problem = {
       code: 'known_vulnerabilities',
       field: 'accept_vulnerabilities',
-      detail: 'refused',
+      detail: 'No source that is turned on has a fixed build',
       vulnerabilities,
     };
     return route.fulfill({ status: 409, json: problem });
@@ -144,6 +144,7 @@ it('creates a cluster with known vulnerabilities only after they are accepted', 
   await page.goto(`${WIZARD}&step=3&mode=single&name=risky`);
   const list = page.getByRole('region', { name: 'Known vulnerabilities' });
   for (const { id, text } of vulnerabilities) await list.getByText(`${id}: ${text}`).waitFor();
+  await list.getByText('No source that is turned on has a fixed build').waitFor();
   await page.screenshot({ path: join(SHOTS, 'input-vulnerabilities.png'), fullPage: true });
   await textbox(page, 'Name').press('Enter');
   await list.getByRole('checkbox').check();

@@ -17,7 +17,7 @@ it('creates a cluster of a version that must be installed first, once its vulner
   await page.getByRole('textbox', { name: 'Name' }).fill('fresh');
   const list = page.getByRole('region', { name: 'Known vulnerabilities' });
   const create = page.getByRole('button', { name: 'Create cluster' });
-  await list.getByText('CVE-2026-63639').waitFor();
+  await list.getByRole('listitem').getByText('CVE-2026-63639').waitFor();
   expect(await create.isDisabled()).toBe(true);
   await list.getByRole('checkbox').check();
   const summary = page.getByRole('region', { name: 'Summary' });

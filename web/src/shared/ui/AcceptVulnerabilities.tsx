@@ -1,10 +1,16 @@
+import { useState } from 'react';
 import { Checkbox, Stack } from '@mantine/core';
 import type { Vulnerability } from '~/api/schema';
-import { Message } from './Message';
+import { ErrorMessage, Message } from './Message';
 import { Sentence } from './Sentence';
+
+/** A longer refusal is folded. */
+const MAX_UNFOLDED_LENGTH = 400;
 
 interface Props {
   vulnerabilities: readonly Vulnerability[];
+  /** The server's refusal, which says why no fixed build is used and how to get one. */
+  refusal?: Error | null;
   intro?: string;
   label?: string;
   isAccepted: boolean;
@@ -14,11 +20,15 @@ interface Props {
 /** Lists the known vulnerabilities of a build, and asks the user to accept them. */
 export function AcceptVulnerabilities({
   vulnerabilities,
+  refusal,
   intro = 'Only a build with known vulnerabilities is available for this version.',
   label = 'Create the cluster with these vulnerabilities',
   isAccepted,
   onChange,
 }: Props) {
+  // The consent ends the refusal. Its text stays, so that the checkbox does not move.
+  const [lastRefusal, setLastRefusal] = useState(refusal);
+  if (refusal && refusal !== lastRefusal) setLastRefusal(refusal);
   return (
     <Stack component="section" aria-label="Known vulnerabilities" gap="sm">
       <Sentence tone="warn" banner>
@@ -30,6 +40,12 @@ export function AcceptVulnerabilities({
             </li>
           ))}
         </ul>
+        {lastRefusal ? (
+          <details open={lastRefusal.message.length <= MAX_UNFOLDED_LENGTH}>
+            <summary style={{ cursor: 'pointer', padding: '4px 0' }}>Why, and what to do</summary>
+            <ErrorMessage error={lastRefusal} />
+          </details>
+        ) : null}
       </Sentence>
       <Checkbox
         label={label}

@@ -7,6 +7,7 @@ import { newIdempotencyKey } from '~/api/client';
 import { useDefaults } from '~/features/defaults';
 import { timeZone, unsetWindow, WindowFields } from '~/features/maintenance';
 import { useFreshPrices } from '~/features/providers';
+import { isSent } from '~/shared/lib/sent';
 import { MAX_SHARD_REPLICAS, MAX_SHARDS } from '~/shared/lib/shards';
 import { Advanced } from '~/shared/ui/Advanced';
 import { CountSelect } from '~/shared/ui/CountSelect';
@@ -65,9 +66,10 @@ export function CreateName({
   const navigate = useNavigate();
   const form = useRef<HTMLFormElement>(null);
   const name = search.name ?? '';
-  const fault = nameFault(name, clusters?.items.map((c) => c.name) ?? [], project);
+  const taken = isSent(act) ? [] : (clusters?.items.map((c) => c.name) ?? []);
+  const fault = nameFault(name, taken, project);
   // The dry run may have failed before the user asked for the cluster. The form shows one error, which is the later one.
-  const error = act.error ?? plan.error;
+  const error = isSent(act) ? undefined : (act.error ?? plan.error);
   const unaccepted = vulnerabilitiesOf(error);
   const vulnerabilities = unaccepted ?? plan.accepted;
   const rentFault = rentBlocked(choice);
@@ -134,6 +136,14 @@ export function CreateName({
           spellCheck={false}
           maw={400}
         />
+        {vulnerabilities.length > 0 ? (
+          <AcceptVulnerabilities
+            vulnerabilities={vulnerabilities}
+            refusal={unaccepted && error}
+            isAccepted={!unaccepted}
+            onChange={accept}
+          />
+        ) : null}
         <Radio.Group
           label="Mode"
           value={choice.mode}
@@ -242,19 +252,12 @@ export function CreateName({
           </Sentence>
         )}
         {rentFault ? <Sentence tone="warn">{rentFault}</Sentence> : null}
-        {vulnerabilities.length > 0 ? (
-          <AcceptVulnerabilities
-            vulnerabilities={vulnerabilities}
-            isAccepted={!unaccepted}
-            onChange={accept}
-          />
-        ) : null}
         {unaccepted ? null : <ActError error={error} />}
         <Group justify="space-between" className={classes.buttons}>
           <Button variant="default" onClick={() => change({ step: 2 }, false)}>
             Back
           </Button>
-          <ActButton needs="admin" blocked={blocked} type="submit" loading={act.isPending}>
+          <ActButton needs="admin" blocked={blocked} type="submit" loading={isSent(act)}>
             Create cluster
           </ActButton>
         </Group>

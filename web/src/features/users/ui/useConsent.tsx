@@ -4,7 +4,7 @@ import { acceptance, vulnerabilitiesOf } from '~/shared/lib/vulnerabilities';
 import { AcceptVulnerabilities } from '~/shared/ui/AcceptVulnerabilities';
 
 /** Asks for consent after the server has refused a user's key prefixes because of known vulnerabilities. */
-export function useConsent(error: unknown) {
+export function useConsent(error: Error | null) {
   const [accepted, setAccepted] = useState<readonly Vulnerability[]>([]);
   const refused = vulnerabilitiesOf(error);
   const isAccepted = accepted.length > 0;
@@ -16,6 +16,7 @@ export function useConsent(error: unknown) {
     field: vulnerabilities ? (
       <AcceptVulnerabilities
         vulnerabilities={vulnerabilities}
+        refusal={refused && error}
         intro="The cluster's build has known vulnerabilities in the limits of users."
         label="Use the prefixes with these vulnerabilities"
         isAccepted={isAccepted}
