@@ -123,7 +123,13 @@ async function readUntilStopped(project: string, broadcast: Broadcast, signal: A
     position.failures += 1;
     setConnection({ retryAt: Date.now() + waitMs });
     await pause(waitMs, signal);
+    if (end === 'signed_out') await waitForSession(signal);
   }
+}
+
+/** Waits until the user has signed in again, without asking the server. */
+async function waitForSession(signal: AbortSignal) {
+  while (connection().signedOut && !signal.aborted) await pause(1000, signal);
 }
 
 function doesServerAnswer(stop: AbortSignal): Promise<boolean> {

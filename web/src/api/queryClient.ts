@@ -1,5 +1,5 @@
-import { QueryClient } from '@tanstack/react-query';
-import { connection } from './connection';
+import { focusManager, QueryClient } from '@tanstack/react-query';
+import { connection, subscribeConnection } from './connection';
 import { isPlan, isStreamed } from './keys';
 import { fetchAndMerge } from './merge';
 import { pollUnlessLive } from './polling';
@@ -7,6 +7,9 @@ import { ApiProblem } from './problem';
 
 /** Data without events is fetched again when it is shown and is older than this. */
 const STALE_MS = 10_000;
+
+// Without a session the tab counts as hidden, so that no query polls or retries.
+subscribeConnection(() => focusManager.setFocused(connection().signedOut ? false : undefined));
 
 export const createQueryClient = () =>
   new QueryClient({

@@ -19,7 +19,7 @@ function LastContact() {
 
 /** Shows whether the page gets live updates. */
 export function LiveIndicator() {
-  const { link, lostAt } = useConnection();
+  const { link, lostAt, signedOut } = useConnection();
   const hour12 = usePreference('hour12');
   const client = useQueryClient();
   const words = {
@@ -29,6 +29,7 @@ export function LiveIndicator() {
     reconnecting: 'Reconnecting…',
     offline: `Offline since ${lostAt ? wall(lostAt, { hour12 }, true) : ''}`,
   };
+  const word = signedOut ? 'Signed out' : words[link];
   const reconnectNow = () => {
     reconnect();
     void client.invalidateQueries();
@@ -38,11 +39,11 @@ export function LiveIndicator() {
       <Popover.Target>
         <UnstyledButton
           className={classes.button}
-          data-link={link}
-          aria-label={`Connection: ${words[link]}`}
+          data-link={signedOut ? 'offline' : link}
+          aria-label={`Connection: ${word}`}
         >
           <span className={classes.dot} aria-hidden />
-          <span className={classes.word}>{words[link]}</span>
+          <span className={classes.word}>{word}</span>
         </UnstyledButton>
       </Popover.Target>
       <Popover.Dropdown>

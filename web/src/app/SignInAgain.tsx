@@ -41,7 +41,8 @@ export function SignInAgain() {
     >
       <Stack gap="md">
         <Text c="dimmed">
-          Your session has ended. Sign in to continue. Your input on this page is kept.
+          Your session has ended. Sign in to continue. Your input on this page is kept. If you
+          cannot sign in, ask an administrator.
         </Text>
         <SignInForm onDone={resume} />
         <SsoInNewTab />
