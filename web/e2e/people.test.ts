@@ -34,6 +34,10 @@ it('invites by a link that works once, and shows the guest what the role allows'
   await page.getByRole('button', { name: 'Invite member' }).click();
   const ask = new Asking(page, 'Invite to default');
   await ask.dialog.getByRole('textbox', { name: 'E-mail' }).fill(GUEST.email);
+  const role = ask.dialog.getByRole('combobox', { name: 'Role' });
+  expect(await role.inputValue()).toBe('viewer');
+  await role.click();
+  await page.getByRole('option', { name: 'operator' }).click();
   await ask.button('Invite').click();
   const link = await linkIn(page);
   const guest = await world.newPage({ fresh: true });

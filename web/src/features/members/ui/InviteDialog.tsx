@@ -12,7 +12,7 @@ import { LinkOnce } from './LinkOnce';
 /** A link for one person, shown once: whoever has it becomes a member. */
 export function InviteDialog({ project, onClose }: { project: string; onClose: () => void }) {
   const [email, setEmail] = useDraft('invitation-email', '');
-  const [role, setRole] = useDraft<Role>('invitation-role', 'operator');
+  const [role, setRole] = useDraft<Role>('invitation-role', 'viewer');
   const [tried, setTried] = useState(false);
   const [key] = useState(newIdempotencyKey);
   const act = useInvite(project);
