@@ -95,6 +95,7 @@ export function MembersPage() {
                       <Text fw={500}>{m.name}</Text>
                       <Text size="sm" c="dimmed">
                         {m.email}
+                        {note(m) ? ` · ${note(m)}` : null}
                       </Text>
                     </div>
                     {role(m)}
@@ -125,6 +126,15 @@ export function MembersPage() {
   );
 }
 
+const note = (m: Member) =>
+  [
+    m.sso_role ? `${m.sso_role} by group` : '',
+    m.administrator ? 'administrator' : '',
+    m.disabled ? 'cannot sign in' : '',
+  ]
+    .filter(Boolean)
+    .join(', ');
+
 function columns(role: (m: Member) => ReactNode): Column<Member>[] {
   return [
     { id: 'name', head: 'Name', cell: (m) => m.name },
@@ -136,18 +146,7 @@ function columns(role: (m: Member) => ReactNode): Column<Member>[] {
       sort: (m) => parse(m.last_seen_at),
       cell: (m) => <Time at={m.last_seen_at} as="age" none="Never signed in" />,
     },
-    {
-      id: 'note',
-      head: 'Note',
-      cell: (m) =>
-        [
-          m.sso_role ? `${m.sso_role} by group` : '',
-          m.administrator ? 'administrator' : '',
-          m.disabled ? 'cannot sign in' : '',
-        ]
-          .filter(Boolean)
-          .join(', '),
-    },
+    { id: 'note', head: 'Note', cell: note },
   ];
 }
 

@@ -103,7 +103,6 @@ function List({
         needs="admin"
         variant="subtle"
         size="compact-sm"
-        ml={-8}
         leftSection={<IconPlus size={16} stroke={1.75} />}
         onClick={() => onOpen('+')}
         aria-label={grouped ? `Add schedule, ${of.name}` : undefined}

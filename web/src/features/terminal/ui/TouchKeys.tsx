@@ -23,6 +23,8 @@ export function TouchKeys({ press }: { press: (data: string) => void }) {
           variant="default"
           size="compact-md"
           mih={44}
+          px={6}
+          flex="1 0 auto"
           aria-label={name}
           onPointerDown={(e) => e.preventDefault()}
           onClick={() => press(data)}

@@ -88,6 +88,8 @@ export function TokensPage() {
                     ) : (
                       'never used'
                     )}
+                    <br />
+                    Expires: {expiry(t)}
                   </Text>
                 </>
               )}
@@ -138,7 +140,7 @@ function columns(): Column<Token>[] {
       id: 'expires',
       head: 'Expires',
       sort: (t) => parse(t.expires_at),
-      cell: (t) => (t.expires_at ? <Time at={t.expires_at} /> : 'Never'),
+      cell: expiry,
     },
     {
       id: 'revoked',
@@ -185,4 +187,8 @@ function RevokeDialog({
       </p>
     </ConfirmDialog>
   );
+}
+
+function expiry(token: Token) {
+  return token.expires_at ? <Time at={token.expires_at} /> : 'Never';
 }

@@ -45,6 +45,10 @@ function Login({ user }: { user: DbUser }) {
   );
 }
 
+function Expiry({ user }: { user: DbUser }) {
+  return user.expires_at ? <Time at={user.expires_at} /> : 'Never';
+}
+
 function LastLogin({ user }: { user: DbUser }) {
   if (!user.last_login_at) return <>{user.last_login_certain ? 'None recorded' : 'Unknown'}</>;
   return (
@@ -119,7 +123,7 @@ function Users({ project, cluster }: TabProps) {
                   id: 'expires',
                   head: 'Expires',
                   sort: (u) => parse(u.expires_at),
-                  cell: (u) => (u.expires_at ? <Time at={u.expires_at} /> : 'Never'),
+                  cell: (u) => <Expiry user={u} />,
                 },
                 ...(scope.hasLimits ? [{ id: 'limits', head: 'Limits', cell: limitsText }] : []),
                 { id: 'login', head: 'Login', cell: (u) => <Login user={u} /> },
@@ -146,6 +150,8 @@ function Users({ project, cluster }: TabProps) {
                   <>
                     {`${accessText(u)} · ${scopeText(u, scope)} · ${status(u)} · Login: `}
                     <Login user={u} />
+                    <br />
+                    Expires: <Expiry user={u} /> · Last login: <LastLogin user={u} />
                   </>,
                 )
               }
