@@ -10,6 +10,7 @@ export const useTabs = (project: string, c: Cluster): Tab[] =>
 /** The row of tabs, and below it the pages of the current tab if it has several. */
 export function ClusterTabs({ project, cluster }: { project: string; cluster: Cluster }) {
   const all = useTabs(project, cluster);
+  const isEngineKnown = useEngine(project, cluster) !== undefined;
   const { pathname, search } = useLocation();
   const path = pagePath(pathname);
   const { view } = search as { view?: string };
@@ -25,12 +26,15 @@ export function ClusterTabs({ project, cluster }: { project: string; cluster: Cl
     to: pageAddress(project, cluster, page),
     search: page.search,
     isCurrent: page.path === path && (!page.search || page.search.view === view),
+    needs: page.needs,
   }));
+  // A page that only some engines have is offered once the engine is known.
+  const offered = pages.filter((page) => isEngineKnown || !page.needs || page.isCurrent);
   return (
     <div>
       <PageTabs label={`Pages of ${cluster.name}`} tabs={tabs} />
       {current && pages.length > 1 ? (
-        <PageTabs label={`Pages under ${current.label}`} tabs={pages} />
+        <PageTabs label={`Pages under ${current.label}`} tabs={offered} />
       ) : null}
     </div>
   );
