@@ -29,7 +29,7 @@ it.each([
     'clusters/cache/restores',
     /\/operations\?.*kind=extract/,
     'Could not load the restored tables',
-    'No restores yet',
+    'No restores of the whole cluster',
   ],
   [
     'operations',

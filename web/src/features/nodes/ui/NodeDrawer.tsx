@@ -1,5 +1,5 @@
 import { useEffect, useRef, useState } from 'react';
-import { Group, Stack, Switch, TextInput } from '@mantine/core';
+import { Group, Stack, Switch, Text, TextInput } from '@mantine/core';
 import { useMediaQuery } from '@mantine/hooks';
 import { useQuery } from '@tanstack/react-query';
 import type { Cluster, Node } from '~/api/schema';
@@ -97,7 +97,12 @@ function NodeDetails({
           ['Created', <Time key="a" at={n.created_at} />],
         ]}
       />
-      <CopyField value={`${n.address}:${n.port}`} what="the node's own address" />
+      <div>
+        <Text size="sm" c="dimmed">
+          Address of this node
+        </Text>
+        <CopyField value={`${n.address}:${n.port}`} what="the node's own address" />
+      </div>
       <Logs project={project} cluster={cluster.name} node={n.name} />
     </Stack>
   );

@@ -158,7 +158,8 @@ function NoRestores({
   return (
     <>
       <EmptyState action={actions}>
-        No restores yet.
+        No restores of the whole cluster or of tables yet. Restores of deleted rows, and restores
+        into other clusters, are listed under Operations.
         {testable
           ? ' A restore test checks the latest backup without changing the cluster. Its result is shown with that backup.'
           : ''}
