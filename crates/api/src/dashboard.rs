@@ -179,8 +179,8 @@ mod tests {
     #[test]
     fn the_dashboard_calls_the_same_alerts_critical() {
         let kinds = mainstay_model::alert::AlertKind::CRITICAL;
-        let list = kinds.map(|kind| format!("'{}'", kind.as_str())).join(", ");
+        let list = kinds.map(|kind| format!("  '{}',\n", kind.as_str())).concat();
         let source = include_str!("../../../web/src/shared/lib/outages.ts");
-        assert!(source.contains(&format!("OUTAGES = [{list}]")), "{list}");
+        assert!(source.contains(&format!("OUTAGES = [\n{list}]")), "{list}");
     }
 }

@@ -19,7 +19,10 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::{clusters::delete::purge::PurgeCluster, restores::undelete_cluster::UndeleteCluster},
+    ops::{
+        backups::first_backup::FIRST_BACKUP, clusters::delete::purge::PurgeCluster,
+        restores::undelete_cluster::UndeleteCluster,
+    },
     requests::{
         backups::retention::{self, Preview},
         restores::recycle_bin,
@@ -174,6 +177,10 @@ pub(crate) async fn undelete(
         );
         let address = &cluster.read_write;
         let dry_run = DryRunPlan::of::<UndeleteCluster>(summary).locking(cluster.id.as_str());
+        let dry_run = match recycle_bin::has_first_backup(&shared.app, &backup) {
+            true => dry_run,
+            false => dry_run.without(&[FIRST_BACKUP]),
+        };
         let dry_run = match recycle_bin::keeps_address(&shared.app, &cluster).await? {
             true => dry_run.also(format!("its address will still be {address}")),
             false => dry_run.warning(vec![format!(

@@ -123,6 +123,11 @@ pub async fn choose_name(
     }
 }
 
+/// Whether the cluster's return from this backup ends with a new backup.
+pub fn has_first_backup(app: &App, backup: &Backup) -> bool {
+    ops::backups::first_backup::Progress::after_restore(app, backup.data_bytes).needs_step()
+}
+
 fn name_taken(name: &ClusterName) -> Error {
     let why =
         format!("a cluster named {name} already exists; choose another name for the restored one");

@@ -315,9 +315,9 @@ mod tests {
         assert_eq!(
             Vec::from_iter(checks.iter().map(|check| reveal(&check.detail))),
             [
+                "the cluster refuses the index template days: its component template base is left out",
                 "the cluster refuses the index day-1, index day-2: No handler for type [flattened]",
                 "the cluster refuses the ingest pipeline geo: No processor type exists with name [enrich]",
-                "the cluster refuses the index template days: its component template base is left out",
                 "the cluster could not simulate the ingest pipeline tax",
             ]
         );
