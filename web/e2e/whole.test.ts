@@ -5,7 +5,7 @@ import { afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { Asking, Clusters } from './pages/clusters';
 import { Mouse } from './pages/mouse';
 import { Terminal } from './pages/terminal';
-import { ownWorld, PERSON, SHOTS, saw, until } from './world';
+import { expectComplaints, ownWorld, PERSON, SHOTS, saw, until } from './world';
 
 /** A server of its own: this story begins where nobody was before. */
 const own = ownWorld('nobody');
@@ -66,6 +66,8 @@ describe('the whole story, by mouse', () => {
     await page.getByLabel('Password', { exact: true }).fill(PERSON.password);
     await mouse.press('Create administrator');
     await page.getByText('No clusters yet').waitFor();
+    // Requests that are on their way are refused.
+    expectComplaints(page, /status of 401/);
     await mouse.menu(/^You:/, 'Sign out');
     await page.getByRole('heading', { name: 'Sign in' }).waitFor();
     await page.getByLabel('E-mail or user name').fill(PERSON.email);

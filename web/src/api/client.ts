@@ -8,12 +8,18 @@ import { withVersion } from './version';
 /** The requests of a user who is not signed in yet. A 401 from them does not mean that the session has ended. */
 const SIGN_IN_PATHS = /\/api\/v1\/(session|welcome)/;
 
+/** When each request was sent, and when a sign-in last succeeded. A late 401 from before it is about the old session. */
+const sentAt = new WeakMap<Request, number>();
+let signedInAt = 0;
+
 /** Adds the CSRF header, tracks whether the server answers, and throws an `ApiProblem` or `Unreachable` for every failed request. */
 const middleware: Middleware = {
-  onRequest({ request }) {
+  async onRequest({ request }) {
     // A form on another site cannot set a custom header, so this one proves that the dashboard sent the request.
     if (request.method !== 'GET') request.headers.set('x-mainstay-csrf', '1');
-    return withLossConsent(request);
+    const sent = (await withLossConsent(request)) ?? request;
+    sentAt.set(sent, performance.now());
+    return sent;
   },
   async onResponse({ request, response }) {
     // Without Mainstay's own error format, these statuses come from a proxy that cannot reach the server.
@@ -25,9 +31,11 @@ const middleware: Middleware = {
       throw new Unreachable();
     }
     recordContact();
+    const isSignIn = SIGN_IN_PATHS.test(request.url);
+    if (response.ok && isSignIn && request.method === 'POST') signedInAt = performance.now();
     if (response.ok) return undefined;
-    if (response.status === 401 && !SIGN_IN_PATHS.test(request.url))
-      setConnection({ signedOut: true });
+    const isOfOldSession = (sentAt.get(request) ?? Infinity) < signedInAt;
+    if (response.status === 401 && !isSignIn && !isOfOldSession) setConnection({ signedOut: true });
     const problem = await readProblem(response);
     noteLossRefusal(request, problem);
     throw problem;

@@ -1,6 +1,6 @@
 import { useCallback, useEffect, useRef } from 'react';
 import { Modal, Stack, Text } from '@mantine/core';
-import { useQuery, useQueryClient } from '@tanstack/react-query';
+import { useIsMutating, useQuery, useQueryClient } from '@tanstack/react-query';
 import { setConnection, useConnection } from '~/api/connection';
 import { reconnect } from '~/api/events';
 import { onSessionChange } from '~/api/session';
@@ -10,6 +10,8 @@ import { SsoInNewTab } from '~/features/sso';
 /** The session ended, here or in another tab: the page stays behind, with all that was typed. */
 export function SignInAgain() {
   const { signedOut } = useConnection();
+  // Other requests can be refused before the response to a sign-out arrives.
+  const isSigningOut = useIsMutating({ mutationKey: ['sign-out'] }) > 0;
   const client = useQueryClient();
   const { data: me } = useQuery(meQuery);
   const who = useRef(me?.id);
@@ -30,7 +32,7 @@ export function SignInAgain() {
   }, [resume]);
   return (
     <Modal
-      opened={signedOut}
+      opened={signedOut && !isSigningOut}
       onClose={() => undefined}
       withCloseButton={false}
       closeOnEscape={false}

@@ -51,6 +51,7 @@ export function useSetUpAtSignIn() {
 export function useSignOut() {
   const client = useQueryClient();
   return useMutation({
+    mutationKey: ['sign-out'],
     /** `leave` navigates to a public page. It runs before the cache is cleared, or the current page would fetch its data again. */
     mutationFn: async (leave: () => Promise<void>) => {
       await readBody(api.DELETE('/api/v1/session')).catch((error: unknown) => {
