@@ -32,7 +32,10 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
         ("coordination", &["model"]),
         ("agent", &["builds", "checksums", "coordination", "drivers", "rpc", "gateway", "model"]),
         ("plan", &["store", "operations", "rpc", "drivers", "model"]),
-        ("control", &["identity", "plan", "store", "operations", "rpc", "drivers", "model"]),
+        (
+            "control",
+            &["api-types", "identity", "plan", "store", "operations", "rpc", "drivers", "model"],
+        ),
         ("recovery", &["agent", "control", "drivers", "model", "store"]),
         ("api-types", &["model"]),
         ("client", &["api-types", "model"]),
@@ -81,7 +84,17 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
         ("testkit", &["model", "builds", "drivers"]),
         (
             "world",
-            &["model", "drivers", "operations", "store", "control", "agent", "rpc", "testkit"],
+            &[
+                "api-types",
+                "model",
+                "drivers",
+                "operations",
+                "store",
+                "control",
+                "agent",
+                "rpc",
+                "testkit",
+            ],
         ),
     ])
 }

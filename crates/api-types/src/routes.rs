@@ -18,9 +18,9 @@ macro_rules! request_type {
 }
 
 macro_rules! request_functions {
-    ($($tag:literal in $module:ident {$(
+    ($($tag:literal {$(
         $name:ident($($parameter:ident),*) $(with $body:ident)? -> $kind:ident $(<$reply:ident>)? $(($result:ident))?:
-            $method:ident $path:literal, $summary:literal, $need:ident $($option:ident $(($argument:expr))?)* => $handler:ident;
+            $method:ident $path:literal, $summary:literal, $need:ident $($option:ident $(($argument:expr))?)* => $($module:ident)::+;
     )*})*) => {$($(
         #[doc = $summary]
         pub fn $name($($parameter: &str,)* $(body: &crate::$body)?) -> request_type!($kind $($reply)? $($result)?) {

@@ -2,14 +2,10 @@
 //! response is sent.
 
 use crate::{Endpoint, problem, shared};
-use axum::{
-    Extension,
-    extract::Request,
-    response::{IntoResponse, Response},
-};
+use axum::{extract::Request, response::Response};
 use mainstay_control::{
     Actor, App,
-    requests::{clusters, hosts::disks, people::second_factors::CodeKind},
+    requests::{call::AuditObject, clusters, hosts::disks, people::second_factors::CodeKind},
 };
 use mainstay_model::{
     AuditEntry, AuditId, AuditResult, Error, ErrorCode, ErrorKind, Result, error::sanitize,
@@ -21,32 +17,17 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-/// The object that a request acts on, once its ID is known.
-#[derive(Debug, Clone)]
-pub struct Object {
-    pub kind: &'static str,
-    pub id: String,
-    pub name: String,
-    /// The cluster that it belongs to, unless it is a cluster itself.
-    pub cluster: Option<String>,
-}
-
 /// The operation that a request started: attached to the response for the audit log.
 #[derive(Debug, Clone)]
 pub struct StartedOperation {
     pub operation: String,
     /// Type and ID of the object that is created.
-    pub made: Option<(&'static str, String)>,
+    pub made: Option<(String, String)>,
 }
 
 /// Marks the successful response to a test or check that has failed.
 #[derive(Debug, Clone)]
-struct FailedCheck;
-
-/// Responds with the result of a test or check. The audit log records it as failed unless `is_ok`.
-pub(crate) fn check_response(is_ok: bool, body: impl IntoResponse) -> Response {
-    ((!is_ok).then_some(Extension(FailedCheck)), body).into_response()
-}
+pub(crate) struct FailedCheck;
 
 /// Whether a sign-in had the right password, and now needs the second factor. This is a step of
 /// every such sign-in, and not a refusal.
@@ -66,8 +47,8 @@ pub struct AuditedRequest<'a> {
     pub peer: IpAddr,
     pub actor: Option<Actor>,
     pub project: Option<Project>,
-    /// The handler sets it through its `Caller` or `Visitor`, which share this cell.
-    pub object: Arc<OnceLock<Object>>,
+    /// The handler sets it through its `Call` or `Visitor`, which share this cell.
+    pub object: Arc<OnceLock<AuditObject>>,
     /// The user who signed in with this request.
     pub became: Arc<OnceLock<String>>,
     pub is_dry_run: bool,
@@ -206,7 +187,7 @@ pub(crate) async fn append(app: &App, entry: &AuditEntry) -> Result<()> {
 
 /// Returns the object that the handler has set, or else the cluster that the path names. A request
 /// may be refused before its handler runs, and should still be listed with the cluster's entries.
-async fn resolve_object(app: &App, audited: &AuditedRequest<'_>) -> Option<Object> {
+async fn resolve_object(app: &App, audited: &AuditedRequest<'_>) -> Option<AuditObject> {
     if let Some(object) = audited.object.get() {
         return Some(object.clone());
     }
@@ -216,7 +197,7 @@ async fn resolve_object(app: &App, audited: &AuditedRequest<'_>) -> Option<Objec
         return None;
     }
     let cluster = clusters::resolve(app, &project.id, name).await.ok()?;
-    Some(Object {
+    Some(AuditObject {
         kind: "cluster",
         id: cluster.id.to_string(),
         name: cluster.name.to_string(),

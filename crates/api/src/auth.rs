@@ -1,117 +1,26 @@
 //! Authentication and authorization.
 
-use crate::{
-    RouteAccess, audit::Object, cookies, hosts::is_handshake, problem::Answer, rate::counted,
-    shared::ApiState,
-};
+use crate::{RouteAccess, cookies, hosts::is_handshake, rate::counted, shared::ApiState};
 use axum::http::{HeaderMap, Method, header};
 use mainstay_control::{
     Actor, App, app,
-    requests::people::{self, cli_logins, tokens},
+    requests::{
+        call::{Visitor, require_administrator, require_role},
+        people::{self, cli_logins, tokens},
+    },
     services::people::projects,
 };
-use mainstay_model::{
-    ClusterId, Error, ErrorCode, ErrorKind, Result, project::Project, role::Role,
-};
-use std::{
-    net::IpAddr,
-    sync::{Arc, OnceLock},
-};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, project::Project};
+use std::net::IpAddr;
 
 const MAX_TOKEN_BYTES: usize = 256;
 
-/// The caller and the project of a request. Handlers take it as an extension.
-#[derive(Debug, Clone)]
-pub struct Caller {
-    pub actor: Actor,
-    pub project: Project,
-    pub(crate) object: Arc<OnceLock<Object>>,
-}
-
-impl Caller {
-    /// Checks a role in a handler, where the required role depends on the body of the request.
-    pub fn require(&self, role: Role) -> Answer<()> {
-        Ok(permitted(&self.actor, RouteAccess::Role(role))?)
-    }
-
-    /// Viewers do not see queries and keys, which can hold secrets.
-    pub fn is_viewer(&self) -> bool {
-        self.require(Role::Operator).is_err()
-    }
-
-    /// Only admins see values of rows and passwords, which a query or a log line can hold.
-    pub fn may_see_data(&self) -> bool {
-        self.require(Role::Admin).is_ok()
-    }
-
-    /// Sets the object for the audit log. The first call wins: an action on a node is recorded for
-    /// its cluster.
-    pub fn on(&self, kind: &'static str, id: &str, name: &str) {
-        let _ = self.object.set(Object { kind, id: id.into(), name: name.into(), cluster: None });
-    }
-
-    /// The same for an object that belongs to a cluster, so that the entry is listed with the
-    /// cluster's.
-    pub fn on_part(&self, cluster: &ClusterId, kind: &'static str, id: &str, name: &str) {
-        let _ = self.object.set(Object {
-            kind,
-            id: id.into(),
-            name: name.into(),
-            cluster: Some(cluster.to_string()),
-        });
-    }
-}
-
-/// The caller of a route without a project, signed in or not.
-#[derive(Debug, Clone)]
-pub struct Visitor {
-    pub actor: Option<Actor>,
-    pub peer: IpAddr,
-    pub(crate) object: Arc<OnceLock<Object>>,
-    /// The user who signed in with this request, for the audit log.
-    pub(crate) became: Arc<OnceLock<String>>,
-}
-
-impl Visitor {
-    /// Returns the authenticated user or token. Fails for an anonymous request.
-    pub fn known(&self) -> Answer<&Actor> {
-        Ok(self.actor.as_ref().ok_or_else(unknown)?)
-    }
-
-    /// The signed-in user. Fails for an API token.
-    pub fn person(&self) -> Answer<&app::SignedInUser> {
-        let message = "an API token has no profile, password or sessions; sign in as a user with `mainstay login`, or in the dashboard";
-        Ok(self
-            .known()?
-            .signed_in
-            .as_deref()
-            .ok_or_else(|| Error::conflict(ErrorCode::NoProfile, message))?)
-    }
-
-    /// Sets the object for the audit log, like [`Caller::on`].
-    pub fn on(&self, kind: &'static str, id: &str, name: &str) {
-        let _ = self.object.set(Object { kind, id: id.into(), name: name.into(), cluster: None });
-    }
-}
-
-/// Fails unless `actor` has the access that `need` asks for. An administrator has every role.
+/// Fails unless `actor` has the access that `need` asks for.
 pub fn permitted(actor: &Actor, need: RouteAccess) -> Result<()> {
-    let is_permitted = match need {
-        RouteAccess::Role(role) => actor.administrator || actor.role.covers(role),
-        RouteAccess::Administrator => actor.administrator,
-        RouteAccess::Known | RouteAccess::Open => true,
-    };
-    let requirement = match need {
-        RouteAccess::Role(role) => format!("the role {}", role.as_str()),
-        _ => "an administrator of the installation".into(),
-    };
-    if is_permitted {
-        Ok(())
-    } else {
-        Err(Error::forbidden(format!(
-            "this requires {requirement}; your role is {}",
-            actor.role.as_str()
-        )))
+    match need {
+        RouteAccess::Role(role) => require_role(actor, role),
+        RouteAccess::Administrator => require_administrator(actor),
+        RouteAccess::Known | RouteAccess::Open => Ok(()),
     }
 }
 
@@ -154,14 +63,6 @@ pub fn too_many_openings(wait: u64) -> Error {
     Error::new(ErrorKind::TooMany, ErrorCode::TooManyTerminals, message).with_retry_after(wait)
 }
 
-fn unknown() -> Error {
-    Error::new(
-        ErrorKind::Unauthenticated,
-        ErrorCode::Unauthenticated,
-        "sign in, or send an API token as `Authorization: Bearer …`",
-    )
-}
-
 /// Authenticates by the bearer token, or else by the session cookie. A token takes precedence over
 /// a cookie, which browsers send automatically.
 async fn actor(
@@ -171,15 +72,19 @@ async fn actor(
     peer: IpAddr,
 ) -> Result<Actor> {
     let Some(authorization) = headers.get(header::AUTHORIZATION) else {
-        let secret = cookies::session(headers, shared.secure).ok_or_else(unknown)?;
+        let secret =
+            cookies::session(headers, shared.secure).ok_or_else(Visitor::unauthenticated_error)?;
         let actor = people::authenticate(&shared.app, secret.reveal(), Some(peer)).await?;
         no_forgery(method, headers)?;
         return Ok(actor);
     };
-    let (scheme, token) =
-        authorization.to_str().ok().and_then(|text| text.split_once(' ')).ok_or_else(unknown)?;
+    let (scheme, token) = authorization
+        .to_str()
+        .ok()
+        .and_then(|text| text.split_once(' '))
+        .ok_or_else(Visitor::unauthenticated_error)?;
     if !scheme.eq_ignore_ascii_case("bearer") || token.is_empty() || token.len() > MAX_TOKEN_BYTES {
-        return Err(unknown());
+        return Err(Visitor::unauthenticated_error());
     }
     if token.starts_with(cli_logins::SESSION_PREFIX) {
         return people::authenticate(&shared.app, token, Some(peer)).await;

@@ -1,29 +1,22 @@
 //! Parsing of URLs, query strings and JSON bodies.
 
-use crate::{Endpoint, limits, problem::Fault};
+use crate::Endpoint;
 use axum::{
-    body::{Body, Bytes},
-    extract::{FromRequest, FromRequestParts, Request},
-    http::{HeaderMap, Uri, header, request::Parts},
+    body::Bytes,
+    http::{HeaderMap, Uri, header},
 };
-use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Time, time_input};
+use mainstay_control::requests::call::Query;
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// A JSON body. An empty one is read as `{}`, so that requests without arguments need none.
-pub struct Json<T>(pub T);
-
-impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
-    type Rejection = Fault;
-    async fn from_request(request: Request<Body>, _: &S) -> Result<Self, Fault> {
-        let (parts, content) = request.into_parts();
-        let bytes = limits::read_body(content).await?;
-        if bytes.is_empty() {
-            return Ok(Json(parse(b"{}")?));
-        }
-        require_json(&parts.headers)?;
-        Ok(Json(parse(&bytes)?))
+/// Reads a JSON body. An empty one is read as `{}`, so that requests without arguments need none.
+pub fn read<T: DeserializeOwned>(headers: &HeaderMap, bytes: &[u8]) -> Result<T> {
+    if bytes.is_empty() {
+        return parse(b"{}");
     }
+    require_json(headers)?;
+    parse(bytes)
 }
 
 /// Checks the body on a route that takes none: it must be empty, `null` or an empty object.
@@ -162,82 +155,35 @@ fn in_words(expected: &str) -> String {
     }
 }
 
-/// Query parameters by name. Handlers check the values.
-pub struct Query(Vec<(String, String)>);
-
 /// Parameters that are `true` or `false`.
 const SWITCHES: [&str; 5] = ["dry_run", "allow_data_loss", "deleted", "active", "refused"];
 
-impl Query {
-    pub fn read(uri: &Uri) -> Result<Self> {
-        let read = axum::extract::Query::<Vec<(String, String)>>::try_from_uri(uri);
-        read.map(|axum::extract::Query(pairs)| Query(pairs))
-            .map_err(|_| Error::malformed("the query string is invalid"))
-    }
-
-    /// Fails for a parameter that is repeated, and for a switch that is neither `true` nor `false`.
-    /// Unknown parameters are refused: a misspelled `dry_run` must not change anything.
-    pub fn check(&self, endpoint: &Endpoint) -> Result<()> {
-        for (i, (name, value)) in self.0.iter().enumerate() {
-            let shown = mainstay_model::error::sanitize(name);
-            if !endpoint.takes(name) {
-                let known: Vec<&str> = std::iter::once("project")
-                    .chain(endpoint.query.iter().map(|(n, _)| *n))
-                    .collect();
-                let message =
-                    format!("unknown parameter \"{shown}\"; allowed are {}", known.join(", "));
-                return Err(Error::invalid(&shown, message).with_code(ErrorCode::UnknownParameter));
-            }
-            if self.0[..i].iter().any(|(other, _)| other == name) {
-                return Err(Error::invalid(&shown, "this parameter is given twice"));
-            }
-            if SWITCHES.contains(&name.as_str()) && !matches!(value.as_str(), "true" | "false") {
-                return Err(Error::invalid(&shown, "expected true or false"));
-            }
-        }
-        Ok(())
-    }
-
-    pub fn get(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(k, _)| k == name).map(|(_, v)| v.as_str())
-    }
-
-    /// Only a switch outside [`SWITCHES`] can arrive as `1` or `yes`. Released versions accept any
-    /// value for those, so it cannot be refused.
-    pub fn is_true(&self, name: &str) -> bool {
-        matches!(self.get(name), Some("true" | "1" | "yes"))
-    }
-
-    pub fn number(&self, name: &str) -> Result<Option<u64>> {
-        let not_a_number = |_| Error::invalid(name, "expected a whole number, 0 or more");
-        self.get(name).map(|v| v.parse().map_err(not_a_number)).transpose()
-    }
-
-    pub fn time(&self, name: &str, now: Time) -> Result<Option<Time>> {
-        let read = |text: &str| time_input::parse(text, now, None).map(|at| at.timestamp().into());
-        self.get(name)
-            .map(read)
-            .transpose()
-            .map_err(|e| e.with_field(name).with_code(ErrorCode::InvalidField))
-    }
-
-    /// An enum value, in the same form as in JSON.
-    pub fn word<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {
-        let read = |v: &str| serde_json::from_value(Value::String(v.into()));
-        self.get(name).map(read).transpose().map_err(|e| explain(name, &e.to_string()))
-    }
-
-    pub fn paging(&self) -> Result<mainstay_store::Paging> {
-        let limit = self.number("limit")?.map(|n| u32::try_from(n).unwrap_or(u32::MAX));
-        mainstay_store::Paging::new(limit, self.get("cursor").map(String::from))
-    }
+pub fn read_query(uri: &Uri) -> Result<Query> {
+    let read = axum::extract::Query::<Vec<(String, String)>>::try_from_uri(uri);
+    read.map(|axum::extract::Query(pairs)| Query(pairs))
+        .map_err(|_| Error::malformed("the query string is invalid"))
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for Query {
-    type Rejection = Fault;
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Fault> {
-        Ok(Query::read(&parts.uri)?)
+/// Fails for a parameter that is repeated, and for a switch that is neither `true` nor `false`.
+/// Unknown parameters are refused: a misspelled `dry_run` must not change anything.
+pub fn check_query(query: &Query, endpoint: &Endpoint) -> Result<()> {
+    for (i, (name, value)) in query.0.iter().enumerate() {
+        let shown = mainstay_model::error::sanitize(name);
+        if !endpoint.takes(name) {
+            let known: Vec<&str> =
+                std::iter::once("project").chain(endpoint.query.iter().map(|(n, _)| *n)).collect();
+            let message =
+                format!("unknown parameter \"{shown}\"; allowed are {}", known.join(", "));
+            return Err(Error::invalid(&shown, message).with_code(ErrorCode::UnknownParameter));
+        }
+        if query.0[..i].iter().any(|(other, _)| other == name) {
+            return Err(Error::invalid(&shown, "this parameter is given twice"));
+        }
+        if SWITCHES.contains(&name.as_str()) && !matches!(value.as_str(), "true" | "false") {
+            return Err(Error::invalid(&shown, "expected true or false"));
+        }
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -325,7 +271,7 @@ mod tests {
         let list = Endpoint::new(Method::Get, "/x", "x", "", VIEWER)
             .query(&[("limit", ""), ("dry_run", "")]);
         let check = |query: &str| {
-            Query::read(&format!("/x?{query}").parse().unwrap()).unwrap().check(&list)
+            check_query(&read_query(&format!("/x?{query}").parse().unwrap()).unwrap(), &list)
         };
         assert!(check("limit=3&project=a&dry_run=true").is_ok());
         for (query, field) in [

@@ -6,8 +6,8 @@ pub mod enums;
 
 use crate::{
     endpoint::{Endpoint, Method, Noun, RouteAccess},
-    routes,
     shared::{ApiState, BASE},
+    table,
 };
 use axum::{Router, body::Bytes, http::header, routing::get};
 use std::sync::LazyLock;
@@ -22,7 +22,7 @@ use utoipa::openapi::{
 
 /// Built once: it does not change while the process runs.
 static DOCUMENT: LazyLock<Bytes> =
-    LazyLock::new(|| serde_json::to_vec(&document(&routes::all())).unwrap_or_default().into());
+    LazyLock::new(|| serde_json::to_vec(&document(&table::nouns())).unwrap_or_default().into());
 
 const JSON: &str = "application/json";
 const HTML: &str = "text/html; charset=utf-8";

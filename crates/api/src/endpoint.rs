@@ -3,17 +3,8 @@
 //! The table of routes in `mainstay_api_types::routes` calls the builder methods of [`Endpoint`] by
 //! name, as the reply and the options of each row.
 
-use crate::shared::ApiState;
-use axum::{
-    extract::{Request, State},
-    handler::Handler,
-    response::Response,
-    routing::{MethodFilter, MethodRouter, on},
-};
-use futures::future::BoxFuture;
 pub use mainstay_api_types::request::Method;
 use mainstay_model::role::Role;
-use std::sync::Arc;
 use utoipa::{
     ToSchema,
     openapi::{ArrayBuilder, ObjectBuilder, Ref, RefOr, Schema, Type, schema::SchemaType},
@@ -65,8 +56,6 @@ pub struct Endpoint {
     /// Whether the request body is left out of the audit log, as users may enter a password in the
     /// wrong field.
     pub discreet: bool,
-    /// Whether the handler answers a dry run with a plan of its own.
-    pub has_plan: bool,
     /// Whether a token that is limited to copies can use the route. The handler then has to keep it
     /// to its own copies.
     pub allows_copy_tokens: bool,
@@ -106,7 +95,6 @@ impl Endpoint {
             precondition: None,
             audited: method != Method::Get,
             discreet: false,
-            has_plan: false,
             allows_copy_tokens: false,
             schemas: vec![],
         };
@@ -176,13 +164,8 @@ impl Endpoint {
     pub fn leading_query(self, query: &[(&'static str, &'static str)]) -> Self {
         Endpoint { query: [query, self.query.as_slice()].concat(), ..self }
     }
-    /// Accepts `?dry_run=true`, for which the handler returns a plan.
+    /// Accepts `?dry_run=true`.
     pub fn dry(self) -> Self {
-        Endpoint { has_plan: true, ..self.checked() }
-    }
-    /// Accepts `?dry_run=true` for a handler that has no plan of its own. A dry run then runs the
-    /// handler up to its first effect, which must be a commit to the store or a call to an agent.
-    pub fn checked(self) -> Self {
         self.query(&[("dry_run", "`true` returns the plan with status 200 and changes nothing.")])
             .add_schema::<mainstay_api_types::Plan>()
     }
@@ -240,22 +223,4 @@ impl Endpoint {
 pub struct Noun {
     pub name: &'static str,
     pub endpoints: Vec<Endpoint>,
-}
-
-/// A handler without its type. Axum's router is then compiled once, and not for each route.
-pub type BoxHandler = Arc<dyn Fn(Request, ApiState) -> BoxFuture<'static, Response> + Send + Sync>;
-
-pub fn boxed<T>(handler: impl Handler<T, ApiState>) -> BoxHandler {
-    Arc::new(move |request, shared| Box::pin(handler.clone().call(request, shared)))
-}
-
-pub fn method_router(method: Method, handler: BoxHandler) -> MethodRouter<ApiState> {
-    let filter = match method {
-        Method::Get => MethodFilter::GET,
-        Method::Post => MethodFilter::POST,
-        Method::Put => MethodFilter::PUT,
-        Method::Patch => MethodFilter::PATCH,
-        Method::Delete => MethodFilter::DELETE,
-    };
-    on(filter, move |State(shared): State<ApiState>, request: Request| handler(request, shared))
 }

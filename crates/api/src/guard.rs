@@ -7,20 +7,19 @@
 use crate::{
     Endpoint, RouteAccess,
     audit::{self, AuditOutcome, AuditedRequest},
-    auth::{self, Caller, Visitor},
-    body::{self, Query},
-    dashboard, docs, dry_run, endpoint, exposition, feed, idempotency, limits, problem,
+    auth, body, dashboard, docs, endpoint, exposition, feed, idempotency, limits, problem,
     rate::counted,
     redaction::{self, Disclosure},
-    revocation, routes,
+    revocation,
     shared::{ApiState, BASE},
+    table,
     tls::Peer,
 };
 use axum::{
     Router,
     body::Body,
     extract::{ConnectInfo, MatchedPath, Request, State},
-    http::{HeaderValue, Method, header, request::Parts},
+    http::{HeaderMap, HeaderValue, Method, header, request::Parts},
     middleware::{Next, from_fn_with_state},
     response::{IntoResponse, Response},
     routing::get,
@@ -28,7 +27,11 @@ use axum::{
 use futures::FutureExt;
 use mainstay_control::{
     Actor,
-    requests::{hosts::disks, people::projects},
+    requests::{
+        call::{Call, Query, Visitor},
+        hosts::disks,
+        people::projects,
+    },
 };
 use mainstay_model::{AuditEntry, Error, ErrorCode, ErrorKind, OperationId, Result};
 use std::{
@@ -57,11 +60,11 @@ struct GuardState {
 }
 
 pub fn router(shared: ApiState) -> Router {
-    let endpoints = routes::all().into_iter().flat_map(|noun| noun.endpoints);
+    let endpoints = table::nouns().into_iter().flat_map(|noun| noun.endpoints);
     let table =
         Table(endpoints.map(|e| ((e.http_method(), format!("{BASE}{}", e.path)), e)).collect());
     let guarded = GuardState { shared: shared.clone(), table: Arc::new(table) };
-    let api = routes::router().route_layer(from_fn_with_state(guarded, guard));
+    let api = table::router().route_layer(from_fn_with_state(guarded, guard));
     Router::new()
         .nest(BASE, api)
         .merge(docs::router())
@@ -221,13 +224,13 @@ async fn admit(
         _ => Some(auth::authenticated(shared, &parts.method, &parts.headers, audited.peer).await?),
     };
     audited.actor = actor.clone();
-    let query = Query::read(&parts.uri)?;
+    let query = body::read_query(&parts.uri)?;
     audited.is_dry_run = query.is_true("dry_run");
     audited.allows_data_loss = query.is_true("allow_data_loss");
     // Routes for any known user have no project, so their handlers get only a `Visitor`.
-    let caller = match actor.clone() {
+    let call = match actor.clone() {
         Some(actor) if !matches!(endpoint.need, RouteAccess::Known) => {
-            Some(caller(shared, audited, actor, &query).await?)
+            Some(authorize(shared, audited, actor, &query, &parts.headers).await?)
         }
         _ => None,
     };
@@ -239,7 +242,7 @@ async fn admit(
     if !is_served_when_replaced(endpoint) {
         shared.app.leadership.require_active()?;
     }
-    query.check(endpoint)?;
+    body::check_query(&query, endpoint)?;
     let bytes = if endpoint.method == endpoint::Method::Get {
         Default::default()
     } else {
@@ -259,21 +262,21 @@ async fn admit(
         _ => None,
     };
     parts.extensions.insert(Visitor {
+        app: shared.app.clone(),
         actor,
         peer: audited.peer,
+        query,
         object: audited.object.clone(),
         became: audited.became.clone(),
     });
-    if let Some(caller) = caller {
-        parts.extensions.insert(caller);
-    }
+    parts.extensions.insert(call);
+    let request = Request::from_parts(parts, Body::from(bytes));
     if audited.is_dry_run {
-        return dry_run::answer(endpoint, parts, bytes, |request| run(next.clone(), request)).await;
+        return Ok(run(next, request).await);
     }
     if audited.actor.is_some() && endpoint.audited && endpoint.method != endpoint::Method::Get {
         disks::make_room_for_request(&shared.app).await;
     }
-    let request = Request::from_parts(parts, Body::from(bytes));
     let Some(key) = key else { return Ok(run_with_version(shared, next, request).await) };
     match key.begin(&shared.app).await? {
         // A repeated response is old, so it gets no version.
@@ -291,12 +294,13 @@ fn is_served_when_replaced(endpoint: &Endpoint) -> bool {
 }
 
 /// Finds the project of the request, and fails unless the actor has the required role in it.
-async fn caller(
+async fn authorize(
     shared: &ApiState,
     audited: &mut AuditedRequest<'_>,
     mut actor: Actor,
     query: &Query,
-) -> Result<Caller> {
+    headers: &HeaderMap,
+) -> Result<Call> {
     // Routes below `/projects/{id}` have the project in their path.
     let in_path =
         audited.endpoint.path.starts_with("/projects/{id}").then(|| audited.named()).flatten();
@@ -315,7 +319,20 @@ async fn caller(
     if actor.copy_scope.is_none() {
         auth::permitted(&actor, audited.endpoint.need)?;
     }
-    Ok(Caller { actor, project, object: audited.object.clone() })
+    Ok(Call {
+        app: shared.app.clone(),
+        actor,
+        project,
+        query: query.clone(),
+        if_match: if_match(headers),
+        object: audited.object.clone(),
+    })
+}
+
+/// The ETags in `If-Match`, without quotes. Weak ETags never match.
+fn if_match(headers: &HeaderMap) -> Option<Vec<String>> {
+    let text = headers.get(header::IF_MATCH)?.to_str().unwrap_or("?");
+    Some(text.split(',').map(|etag| etag.trim().trim_matches('"').to_string()).collect())
 }
 
 /// Returns the project of the operation in the path, so that an operation can be requested by its
@@ -355,7 +372,7 @@ mod tests {
     #[test]
     fn what_has_no_row_is_nobodys() {
         let table = Table(
-            routes::all()
+            table::nouns()
                 .into_iter()
                 .flat_map(|n| n.endpoints)
                 .map(|e| ((e.http_method(), e.path.into()), e))

@@ -11,11 +11,11 @@ mod body;
 mod cookies;
 mod dashboard;
 mod docs;
-mod dry_run;
 mod endpoint;
 mod exposition;
 mod feed;
 mod guard;
+mod handler;
 mod hosts;
 mod idempotency;
 mod kit;
@@ -32,6 +32,7 @@ mod routes;
 mod shared;
 mod spreadsheet;
 mod static_files;
+mod table;
 mod terminal;
 mod tls;
 mod views;
@@ -63,12 +64,12 @@ pub struct Options {
 
 /// All routes.
 pub fn endpoints() -> Vec<Endpoint> {
-    routes::all().into_iter().flat_map(|n| n.endpoints).collect()
+    table::nouns().into_iter().flat_map(|n| n.endpoints).collect()
 }
 
 /// The OpenAPI 3.1 document.
 pub fn openapi() -> utoipa::openapi::OpenApi {
-    docs::document(&routes::all())
+    docs::document(&table::nouns())
 }
 
 /// Builds the router of the whole server, and starts the task behind the event stream. `listen` is

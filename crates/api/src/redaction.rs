@@ -15,9 +15,8 @@ use axum::{
 };
 use futures::TryStreamExt;
 use mainstay_api_types as dto;
-use mainstay_control::Actor;
+use mainstay_control::{Actor, requests::operation_view::redact_error};
 use mainstay_model::{Error, ErrorCode, ErrorKind, Role, sensitive};
-use mainstay_operations::OperationView;
 
 /// The header with a warning about a request that has succeeded.
 pub(crate) const WARNING_HEADER: &str = "x-mainstay-warning";
@@ -111,23 +110,6 @@ const OWN_CONFLICTS: [ErrorCode; 8] = [
     ErrorCode::TooManyCopies,
 ];
 
-/// Replaces the message with a fixed one. `details_in` says where an admin finds the original.
-fn redact_error(error: &Error, details_in: &str) -> Error {
-    let summary = match &error.code {
-        ErrorCode::ScriptFailed => "the masking script failed",
-        ErrorCode::OperationInProgress | ErrorCode::ClusterChanged => {
-            "another operation is running, so try again later"
-        }
-        ErrorCode::DoesNotFit => "the plan is too small for this copy",
-        _ => "the reason is hidden from a limited token",
-    };
-    Error::new(
-        error.kind,
-        error.code.clone(),
-        format!("{summary}; an admin of the project finds the details in {details_in}"),
-    )
-}
-
 /// Hides the reason of an error from a limited token, unless it is about the request itself. Call
 /// it only after the audit log has got the whole reason.
 pub fn redact_refusal(actor: Option<&Actor>, response: Response) -> Response {
@@ -149,26 +131,6 @@ pub fn redact_refusal(actor: Option<&Actor>, response: Response) -> Response {
     } else {
         Fault(redact_error(error, "the audit log").with_internal_detail(error)).into_response()
     }
-}
-
-/// Removes the errors, progress texts and most results of an operation for a limited token. Other
-/// callers get the operation unchanged.
-pub fn redact_operation(actor: &Actor, mut view: OperationView) -> OperationView {
-    if actor.copy_scope.is_none() {
-        return view;
-    }
-    for error in
-        view.steps.iter_mut().filter_map(|step| step.error.as_mut()).chain(view.error.as_mut())
-    {
-        *error = redact_error(error, "the list of operations");
-    }
-    let step = view.steps.iter().find(|step| Some(&step.name) == view.step.as_ref());
-    view.sentence = step.map(|step| step.title.clone()).unwrap_or_default();
-    view.facts = serde_json::Value::Null;
-    if let Some(output) = view.output.as_object_mut() {
-        output.retain(|name, _| name == "cluster" || name == "restore");
-    }
-    view
 }
 
 /// Removes the reasons, notes, warnings and alerts of a cluster for a limited token. Other callers

@@ -237,6 +237,11 @@ impl<W: Send + Sync + 'static> OperationRunner<W> {
         let app: WeakApp = app;
         *self.core.inner.app.write() = Some(app);
     }
+
+    /// The shared services. `None` before [`Self::set_app`], and after they were dropped.
+    pub fn shared_app(&self) -> Option<Arc<W>> {
+        self.core.inner.app.read().as_ref()?.upgrade()?.downcast().ok()
+    }
 }
 
 /// The part of an [`OperationRunner`] that does not depend on the type of its services.

@@ -5,12 +5,14 @@
 //! repositories, routes) outlive both. An agent has its own async runtime, so that killing it drops
 //! its tasks wherever they are; a control plane dies with its runner.
 
+mod calls;
 mod clients;
 pub mod cloud;
 pub mod hosts;
 mod invariants;
 mod snapshot;
 
+pub use calls::{call, start};
 pub use clients::{Ack, Clients};
 pub use cloud::FakeCloud;
 

@@ -3,7 +3,7 @@
 /// Calls a macro with these rows, followed by the others.
 #[macro_export]
 macro_rules! with_sign_in_routes { ($callback:ident; $($others:tt)*) => { $callback! {
-    "session" in session {
+    "session" {
         sign_in() with SignIn -> reply<Me>: Post "/session", "Sign in", OPEN discreet => sign_in;
         sign_out() -> no_content: Delete "/session", "Sign out", KNOWN => sign_out;
         look_at_link() with LookAtLink -> reply<LinkShown>: Post "/welcome/look",
@@ -11,7 +11,7 @@ macro_rules! with_sign_in_routes { ($callback:ident; $($others:tt)*) => { $callb
         accept_link() with AcceptLink -> created<Me>: Post "/welcome",
             "Accept an invitation, setup or password link", OPEN discreet => accept;
     }
-    "me" in me {
+    "me" {
         show_me() -> reply<Me>: Get "/me", "Show the current user", KNOWN for_copies => show;
         patch_me() with PatchMe -> reply<Me>: Patch "/me", "Change the current user's profile", KNOWN => patch;
         change_password() with ChangePassword -> reply<SessionsEnded>: Post "/me/password",
@@ -21,7 +21,7 @@ macro_rules! with_sign_in_routes { ($callback:ident; $($others:tt)*) => { $callb
             "End all other sessions of the current user", KNOWN => end_others;
         end_session(id) -> no_content: Delete "/me/sessions/{id}", "End a session of the current user", KNOWN => end;
     }
-    "second-factor" in second_factor {
+    "second-factor" {
         show_second_factor() -> reply<SecondFactor>: Get "/me/second-factor", "Show the current user's second factor", KNOWN => show;
         set_up_second_factor() with ChangeSecondFactor -> created<SecondFactorSetup>: Post "/me/second-factor",
             "Set up or replace the current user's second factor", KNOWN discreet => set_up;
@@ -32,31 +32,31 @@ macro_rules! with_sign_in_routes { ($callback:ident; $($others:tt)*) => { $callb
         set_up_required_second_factor() with SetUpAtSignIn -> created<SecondFactorSetup>: Post "/session/second-factor",
             "Set up a required second factor before signing in", OPEN discreet => set_up_at_sign_in;
         reset_second_factor(id) -> reply<SessionsEnded>: Delete "/users/{id}/second-factor",
-            "Remove a user's second factor, and end the user's sessions", ADMINISTRATOR checked => reset;
+            "Remove a user's second factor, and end the user's sessions", ADMINISTRATOR dry => reset;
         show_second_factor_policy() -> reply<SecondFactorPolicy>: Get "/second-factor-policy",
             "Show whether a second factor is required", ADMINISTRATOR => policy;
         set_second_factor_policy() with SetSecondFactorPolicy -> reply<SecondFactorPolicy>: Put "/second-factor-policy",
-            "Require a second factor, or make it optional", ADMINISTRATOR checked => set_policy;
+            "Require a second factor, or make it optional", ADMINISTRATOR dry => set_policy;
     }
-    "cli-logins" in cli_logins {
+    "cli-logins" {
         start_cli_login() with StartCliLogin -> created<CliLoginStarted>: Post "/cli-logins", "Start a login", OPEN discreet => start;
         poll_cli_login() with PollCliLogin -> reply<CliLoginState>: Post "/cli-logins/poll", "Poll a login", OPEN discreet silent => poll;
         show_cli_login() with CliLoginCode -> reply<CliLogin>: Post "/cli-logins/look", "Show a login", KNOWN discreet silent => look;
         approve_cli_login() with CliLoginCode -> no_content: Post "/cli-logins/approve", "Approve a login", KNOWN discreet => approve;
         deny_cli_login() with CliLoginCode -> no_content: Post "/cli-logins/deny", "Deny a login", KNOWN discreet => deny;
     }
-    "sso" in sso {
+    "sso" {
         show_sso() -> reply<Sso>: Get "/sso", "Show the settings of single sign-on", ADMINISTRATOR => show;
-        set_sso() with SetSso -> reply<Sso>: Patch "/sso", "Set up or change the identity provider", ADMINISTRATOR checked => set;
-        remove_sso() with Confirm -> no_content: Delete "/sso", "Remove single sign-on", ADMINISTRATOR checked => remove;
-        require_sso() with RequireSso -> reply<Sso>: Put "/sso/required", "Refuse or accept passwords", ADMINISTRATOR checked => require;
-        map_sso_group() with MapGroup -> reply<Sso>: Put "/sso/mappings", "Map a group to a role", ADMINISTRATOR checked => map;
-        unmap_sso_group() with MapGroup -> reply<Sso>: Delete "/sso/mappings", "Remove a group's mapping", ADMINISTRATOR checked => unmap;
+        set_sso() with SetSso -> reply<Sso>: Patch "/sso", "Set up or change the identity provider", ADMINISTRATOR dry => set;
+        remove_sso() with Confirm -> no_content: Delete "/sso", "Remove single sign-on", ADMINISTRATOR dry => remove;
+        require_sso() with RequireSso -> reply<Sso>: Put "/sso/required", "Refuse or accept passwords", ADMINISTRATOR dry => require;
+        map_sso_group() with MapGroup -> reply<Sso>: Put "/sso/mappings", "Map a group to a role", ADMINISTRATOR dry => map;
+        unmap_sso_group() with MapGroup -> reply<Sso>: Delete "/sso/mappings", "Remove a group's mapping", ADMINISTRATOR dry => unmap;
         list_sso_accounts() -> list<SsoAccount>: Get "/sso/accounts", "List linked users", ADMINISTRATOR => accounts;
-        start_sso_test() -> created<SsoTest>: Post "/sso/tests", "Start a test of single sign-on", ADMINISTRATOR checked => start_test;
+        start_sso_test() -> created<SsoTest>: Post "/sso/tests", "Start a test of single sign-on", ADMINISTRATOR dry => start_test;
         show_sso_test(id) -> reply<SsoTest>: Get "/sso/tests/{id}", "Show a test of single sign-on", ADMINISTRATOR => show_test;
     }
-    "sso" in sso_session {
+    "sso" {
         show_sso_offer() -> reply<SsoOffer>: Post "/session/sso/look", "Show whether there is single sign-on", OPEN silent => offer;
         start_sso_sign_in() with StartSso -> reply<SsoRedirect>: Post "/session/sso/start", "Start single sign-on", OPEN discreet => start;
         sign_in_with_sso() with FinishSso -> reply<SsoRedirect>: Post "/session/sso", "Finish single sign-on", OPEN discreet => finish;
@@ -64,16 +64,16 @@ macro_rules! with_sign_in_routes { ($callback:ident; $($others:tt)*) => { $callb
         show_sso_link() -> reply<SsoLink>: Get "/me/sso", "Show whether the current user is linked", KNOWN => show_link;
         start_sso_link() with LinkSso -> reply<SsoRedirect>: Post "/me/sso", "Start to link the current user", KNOWN discreet => link;
     }
-    "users" in users {
+    "users" {
         list_users() -> list<User>: Get "/users", "List users", ADMINISTRATOR => list;
         show_user(id) -> reply<User>: Get "/users/{id}", "Show a user", ADMINISTRATOR => show;
         patch_user(id) with PatchUser -> reply<User>: Patch "/users/{id}",
             "Disable a user or change administrator rights", ADMINISTRATOR dry => patch;
         delete_user(id) with Confirm -> no_content: Delete "/users/{id}", "Delete a user", ADMINISTRATOR dry => delete;
         create_password_link(id) -> created<LinkMade>: Post "/users/{id}/password-link",
-            "Create a link to set a new password", ADMINISTRATOR checked => password_link;
+            "Create a link to set a new password", ADMINISTRATOR dry => password_link;
         create_first_link() -> created<LinkMade>: Post "/users/first-link",
-            "Create a link for the first administrator", ADMINISTRATOR checked => first_link;
+            "Create a link for the first administrator", ADMINISTRATOR dry => first_link;
     }
     $($others)*
 }}}

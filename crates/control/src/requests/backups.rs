@@ -10,6 +10,7 @@ pub mod pitr;
 pub mod restore_tests;
 pub mod retention;
 pub mod schedules;
+pub mod view;
 
 use crate::{
     Actor, App,

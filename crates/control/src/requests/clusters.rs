@@ -11,6 +11,7 @@ pub mod extensions;
 pub mod extra_endpoint;
 pub mod impact;
 pub mod login;
+pub mod lookup;
 pub mod maintenance_window;
 pub mod migrations;
 pub mod minor_upgrades;
@@ -31,6 +32,7 @@ pub use endpoint::{
     has_current_endpoint_address, move_endpoint, require_movable_endpoint, with_endpoint_elsewhere,
 };
 pub use login::{ExtraLogin, Login, credentials, credentials_of};
+pub use lookup::resolve;
 
 use crate::{
     Actor, App,
@@ -150,28 +152,6 @@ pub struct NodeView {
 }
 
 // ---- reads ----
-
-/// Finds a cluster of the project by ID or name. A deleted cluster is found by its ID only.
-pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result<Cluster> {
-    let mut conn = app.store.read().await?;
-    let cluster = match ClusterId::parse(id_or_name) {
-        Some(id) => store::clusters::get(&mut conn, &id).await,
-        None => store::clusters::by_name(&mut conn, project, id_or_name).await,
-    };
-    match cluster {
-        Ok(c) if &c.project == project => Ok(c),
-        Err(e) if e.kind != ErrorKind::NotFound => Err(e),
-        _ => {
-            let all = store::clusters::all_alive(&mut conn).await?;
-            let names = all.iter().filter(|c| &c.project == project).map(|c| c.name.as_str());
-            let not_found = Error::not_found("cluster", id_or_name);
-            Err(match closest_name(id_or_name, names) {
-                Some(similar) => not_found.with_hint(format!("did you mean {similar}?")),
-                None => not_found,
-            })
-        }
-    }
-}
 
 pub async fn get(app: &App, id: &ClusterId) -> Result<Cluster> {
     app.cluster(id).await

@@ -1,12 +1,15 @@
-//! What the API calls: validate, preview, submit. One file for each type of object. Code in other
-//! layers must not use requests, except tasks.
+//! The functions of the API's routes, with one file for each type of object; `call` has their
+//! types. Code in other layers must not use requests, except tasks.
 
 pub mod backups;
+pub mod call;
 pub mod clusters;
 pub mod hosts;
 pub mod monitoring;
 pub mod nodes;
+pub mod operation_view;
 pub mod people;
 pub mod restores;
 pub mod storages;
 pub mod submit;
+pub mod text_fields;

@@ -6,7 +6,7 @@ use crate::{
     services::clusters::{plans, require_managed, require_not_deleted},
 };
 use mainstay_model::{
-    ClusterId, ClusterName, Error, OptionalExtension, ProjectId, Result, amount,
+    ClusterName, Error, ProjectId, Result, amount,
     cluster::Cluster,
     cluster_copy::{CopyScope, parse_lifetime},
 };
@@ -90,26 +90,6 @@ pub async fn resolve_source(app: &App, scope: &CopyScope, id_or_name: &str) -> R
     }
     require_not_deleted(&source)?;
     Ok(source)
-}
-
-/// Finds one of the token's copies. Any other cluster is reported like one that does not exist, and
-/// no similar name is suggested.
-pub async fn resolve_copy(
-    app: &App,
-    scope: &CopyScope,
-    project: &ProjectId,
-    id_or_name: &str,
-) -> Result<Cluster> {
-    let mut conn = app.store.read().await?;
-    let found = match ClusterId::parse(id_or_name) {
-        Some(id) => store::clusters::get(&mut conn, &id).await,
-        None => store::clusters::by_name(&mut conn, project, id_or_name).await,
-    };
-    let missing = || {
-        Error::not_found("cluster", id_or_name)
-            .with_hint("this token sees only the copies that it has created")
-    };
-    found.optional()?.filter(|cluster| scope.owns(cluster)).ok_or_else(missing)
 }
 
 pub async fn list_copies(app: &App, scope: &CopyScope) -> Result<Vec<Cluster>> {

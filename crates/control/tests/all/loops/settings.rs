@@ -7,6 +7,7 @@ use crate::loops::{
     scenario::{Scenario, Shop, check_failed},
 };
 use async_trait::async_trait;
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     ops::{
@@ -20,7 +21,7 @@ use mainstay_drivers::storage::RepositoryKeys;
 use mainstay_model::{AllowEntry, OperationId, Result, Secret};
 use mainstay_operations::Operation;
 use mainstay_rpc::verbs::CheckKey;
-use mainstay_world::{ControlPlane, World, cluster, project, test_actor, topology};
+use mainstay_world::{ControlPlane, World, call, cluster, project, start, test_actor, topology};
 use std::sync::{Arc, Mutex};
 
 #[derive(Clone)]
@@ -112,7 +113,8 @@ impl Scenario for RequireTls {
         self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        clusters::tls::set(app, &test_actor(), &cluster(app, "shop").await?, true).await
+        let request = dto::SetTls { require_tls: true };
+        start(clusters::tls::set_tls(call(app).await?, "shop".into(), request)).await
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = cluster(app, "shop").await?;

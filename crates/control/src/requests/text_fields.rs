@@ -1,4 +1,5 @@
-//! Texts as the fields of a response: the text itself, its actions and its times.
+//! Texts as the fields of a response. A message becomes three fields: its text `x`, the commands
+//! that it suggests in `x_actions`, and the times that it mentions in `x_times`.
 
 use mainstay_model::{Action, Message};
 
