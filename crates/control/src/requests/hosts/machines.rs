@@ -14,13 +14,14 @@ use crate::{
         self,
         hosts::{destruction::obstacle, spread},
     },
-    requests::{self, hosts::add},
+    requests::{self, call::Call, hosts::add},
     services::{
         clusters::topology::nodes_on,
         hosts::{self, duties::storage_duties_at, firewalls, providers},
     },
 };
 use futures::future::join_all;
+use mainstay_api_types as dto;
 use mainstay_drivers::provider::{FoundMachine, SpreadStrategy};
 use mainstay_model::{
     Action, ActionKind, Error, ErrorCode, ErrorKind, HostId, MachineId, Message, NodeId,
@@ -35,15 +36,7 @@ use mainstay_operations::{LockMode, Operation, OperationFilter};
 /// Prices that differ by less than half a cent count as equal.
 const PRICE_TOLERANCE: f64 = 0.005;
 
-#[derive(Debug, Clone, Default)]
-pub struct RentalRequest {
-    pub provider: String,
-    pub region: String,
-    pub plan: String,
-    /// The price that the user saw.
-    pub price_per_month: Option<f64>,
-    pub no_etcd: bool,
-}
+pub type RentalRequest = dto::MachineOrder;
 
 pub struct PlannedRental {
     pub hosts: Vec<add_host::State>,
@@ -63,11 +56,21 @@ pub enum SpreadRule {
     FromAll,
 }
 
+/// Returns the order if the caller is an administrator. Every route that rents machines uses this
+/// check, as they cost money.
+pub fn order(call: &Call, order: dto::MachineOrder) -> Result<dto::MachineOrder> {
+    if !call.actor.administrator {
+        let why = "only an administrator can rent machines; use existing hosts, or ask one";
+        return Err(Error::forbidden(why));
+    }
+    Ok(order)
+}
+
 /// Checks everything that can be known before paying. Without a name, the machines get generated
 /// names.
 pub async fn plan(
     app: &App,
-    order: &RentalRequest,
+    order: &dto::MachineOrder,
     machines: usize,
     name: Option<&str>,
     spread_rule: &SpreadRule,
@@ -141,7 +144,7 @@ fn new_machine(
     }
 }
 
-fn host_to_add(app: &App, order: &RentalRequest, machine: Machine) -> add_host::State {
+fn host_to_add(app: &App, order: &dto::MachineOrder, machine: Machine) -> add_host::State {
     add_host::State {
         host: machine.host.clone(),
         name: machine.name.clone(),
@@ -199,7 +202,7 @@ fn require_public_address(host: &Host) -> Result<()> {
 
 /// Finds the ordered plan. Fails if it is unavailable, or if its price is not the one that the user
 /// saw.
-fn choose_plan(plans: Vec<MachinePlan>, order: &RentalRequest) -> Result<MachinePlan> {
+fn choose_plan(plans: Vec<MachinePlan>, order: &dto::MachineOrder) -> Result<MachinePlan> {
     let missing = || {
         Error::invalid(
             "plan",
