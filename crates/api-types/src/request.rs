@@ -1,5 +1,6 @@
 //! A request to a route, typed by what the server replies.
 
+use mainstay_model::text::percent_encode;
 use serde::Serialize;
 use std::{marker::PhantomData, ops::Deref};
 
@@ -102,15 +103,10 @@ impl RawRequest {
 
 /// A path segment made of what a user typed: everything but unreserved characters is escaped.
 pub fn segment(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for b in text.bytes() {
-        match b {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'~' => out.push(b as char),
-            b'.' if text != "." && text != ".." => out.push('.'),
-            _ => out.push_str(&format!("%{b:02X}")),
-        }
+    match text {
+        "." | ".." => text.replace('.', "%2E"),
+        _ => percent_encode(text),
     }
-    out
 }
 
 #[cfg(test)]

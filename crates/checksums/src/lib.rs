@@ -1,10 +1,12 @@
-//! Engines' checksums that no library provides. Every byte of a backup passes through them, so they
-//! have their own crate, which is optimised even in test builds. A function inlined into another
-//! crate would lose that optimisation.
+//! Engines' checksums. Every byte of a backup passes through them, so they have their own crate,
+//! which is optimised even in test builds. A function inlined into another crate would lose that
+//! optimisation.
 
 pub mod chunker;
 pub mod rabin;
 pub mod sha256;
+
+use crc::{CRC_64_REDIS, Crc, Table};
 
 const LANES: usize = 32;
 /// The prime of the 32-bit FNV hash.
@@ -96,51 +98,14 @@ fn mix(sums: &mut [u32; LANES], row: &[u8; LANES * 4]) {
     }
 }
 
-/// The polynomial of Redis' CRC-64 (Jones), with its bits reflected.
-const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
-
-/// Tables for eight bytes a step: `TABLES[n][b]` is the CRC of byte `b` followed by `n` zero bytes.
-static TABLES: [[u64; 256]; 8] = tables();
-
-const fn tables() -> [[u64; 256]; 8] {
-    let mut all = [[0; 256]; 8];
-    let mut byte = 0;
-    while byte < 256 {
-        let mut crc = byte as u64;
-        let mut bit = 0;
-        while bit < 8 {
-            crc = if crc & 1 == 1 { crc >> 1 ^ POLYNOMIAL } else { crc >> 1 };
-            bit += 1;
-        }
-        all[0][byte] = crc;
-        byte += 1;
-    }
-    let mut n = 1;
-    while n < 8 {
-        let mut byte = 0;
-        while byte < 256 {
-            let before = all[n - 1][byte];
-            all[n][byte] = all[0][(before & 0xff) as usize] ^ before >> 8;
-            byte += 1;
-        }
-        n += 1;
-    }
-    all
-}
-
 /// Continues `crc` over `bytes`. This is the checksum at the end of a Redis snapshot.
 #[inline(never)]
-pub fn crc64(mut crc: u64, bytes: &[u8]) -> u64 {
-    let (words, rest) = bytes.as_chunks::<8>();
-    for word in words {
-        let mixed = (crc ^ u64::from_le_bytes(*word)).to_le_bytes();
-        crc = mixed
-            .iter()
-            .zip(TABLES.iter().rev())
-            .fold(0, |sum, (byte, table)| sum ^ table[*byte as usize]);
-    }
-    rest.iter()
-        .fold(crc, |crc, byte| TABLES[0][((crc ^ u64::from(*byte)) & 0xff) as usize] ^ crc >> 8)
+pub fn crc64(crc: u64, bytes: &[u8]) -> u64 {
+    static REDIS: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+    // The library takes a start value with its bits in the opposite order of a result's.
+    let mut digest = REDIS.digest_with_initial(crc.reverse_bits());
+    digest.update(bytes);
+    digest.finalize()
 }
 
 #[cfg(test)]

@@ -78,11 +78,6 @@ pub(crate) fn text_parameter(name: &str, default: &str, description: &str) -> Pa
     }
 }
 
-/// Quotes a word for a shell. A backup's metadata may come from a storage that others write to.
-pub(crate) fn shell_quote(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
-}
-
 /// Returns the first step of every manual restore, which verifies the checksums.
 pub(crate) fn checksum_step() -> RestoreStep {
     RestoreStep::new(

@@ -7,6 +7,7 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::netns::in_network_of;
 use mainstay_model::{Error, ErrorCode, Sensitive};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::{
     Certificate, Client, Identity, Method, Response, StatusCode, header::AUTHORIZATION,
     redirect::Policy,
@@ -15,6 +16,12 @@ use serde_json::Value;
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Percent-encodes a name for a URL. Only letters and digits stay, as servers give signs such as
+/// `-` and `_` a meaning.
+pub(crate) fn encode_name(name: &str) -> String {
+    utf8_percent_encode(name, NON_ALPHANUMERIC).to_string()
+}
 
 /// The address of a server, and the way to connect to it.
 #[derive(Clone)]

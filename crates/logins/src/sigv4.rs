@@ -77,33 +77,6 @@ fn hmac_sha256(key: &[u8], text: &str) -> Vec<u8> {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes()).as_ref().to_vec()
 }
 
-/// Percent-encodes a query value or one segment of a path, including its slashes.
-pub fn encode_component(text: &str) -> String {
-    encoded(text, false)
-}
-
-/// Percent-encodes a path, and keeps its slashes.
-pub fn encode_path(text: &str) -> String {
-    encoded(text, true)
-}
-
-/// Percent-encodes text as SigV4 requires. Set `keep_slash` for a path.
-pub fn encoded(text: &str, keep_slash: bool) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
-                out.push(byte.into())
-            }
-            b'/' if keep_slash => out.push('/'),
-            _ => {
-                let _ = write!(out, "%{byte:02X}");
-            }
-        }
-    }
-    out
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -134,11 +107,5 @@ mod tests {
                 .ends_with("f0e8bdb87c964420e857bd35b5d6ed310bd44f0170aba48dd91039c6036bdb41"),
             "{authorization}"
         );
-    }
-
-    #[test]
-    fn encodes_all_but_the_unreserved() {
-        assert_eq!(encoded("a b/ü~+", true), "a%20b/%C3%BC~%2B");
-        assert_eq!(encoded("a/b", false), "a%2Fb");
     }
 }

@@ -3,6 +3,8 @@
 //! needed most, so input that is not certainly text is refused.
 
 use crate::{Error, ErrorCode, ErrorKind, Result, Time};
+use encoding_rs::{Encoding, UTF_8};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::{fmt::Display, io::Read};
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
@@ -13,8 +15,25 @@ const MAX_FILE_BYTES: usize = 1 << 20;
 /// Quotes the text for a shell, if necessary. The name of a database or of its user can have any
 /// character, and people paste commands into a shell.
 pub fn shell_word(text: &str) -> String {
-    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "_.+-".contains(c));
-    if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) { text.into() } else { shell_quote(text) }
+}
+
+/// Quotes the text for a shell, even if it is a plain word.
+pub fn shell_quote(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// Percent-encodes a part of a URL: all but the unreserved characters of RFC 3986.
+pub fn percent_encode(text: &str) -> String {
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
+}
+
+/// Percent-encodes a path, and keeps its slashes.
+pub fn percent_encode_path(path: &str) -> String {
+    path.split('/').map(percent_encode).collect::<Vec<_>>().join("/")
 }
 
 /// Reads and [`decode`]s a user's file. It stops early if the file is too large, as it may be a
@@ -32,54 +51,24 @@ pub fn read(file: impl Read) -> Result<String> {
     decode(&bytes)
 }
 
-/// Decodes a UTF-8 or UTF-16 file, and converts its line ends to `\n`.
+/// Decodes a file in UTF-8, or in UTF-16 with a byte-order mark. Converts its line ends to `\n`.
 pub fn decode(bytes: &[u8]) -> Result<String> {
-    // Some programs end a file with a NUL byte. It is removed only after whole lines of ASCII,
-    // because in UTF-16 it is a part of the last character.
-    let is_ascii_lines = |rest: &&[u8]| {
-        rest.ends_with(b"\n") && rest.len() > 1 && rest.is_ascii() && !rest.contains(&0)
-    };
-    let bytes = bytes.strip_suffix(b"\0").filter(is_ascii_lines).unwrap_or(bytes);
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        _ if bytes.contains(&0) => unmarked_utf16(bytes)?,
-        _ => std::str::from_utf8(bytes)
-            .map_err(|_| unreadable("it is neither UTF-8 nor UTF-16"))?
-            .to_string(),
-    };
+    let (encoding, mark_length) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
+    let text = encoding
+        .decode_without_bom_handling_and_without_replacement(&bytes[mark_length..])
+        .ok_or_else(|| unreadable(&format!("it is not valid {}", encoding.name())))?;
+    // Some programs write a NUL byte after the last line.
+    let text = text.strip_suffix('\0').filter(|rest| rest.ends_with('\n')).unwrap_or(&text);
     if text.contains('\0') {
         return Err(unreadable("it contains zero bytes"));
     }
-    let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&text).replace("\r\n", "\n");
+    let text = text.replace("\r\n", "\n");
     // A lone `\r` counts as a line end only if the text has no `\n`.
     Ok(if text.contains('\n') { text } else { text.replace('\r', "\n") })
 }
 
 fn unreadable(why: &str) -> Error {
     Error::malformed(format!("this is not a text file: {why}; save it as UTF-8"))
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
-    match String::from_utf16(&units) {
-        Ok(text) if rest.is_empty() => Ok(text),
-        _ => Err(unreadable("its UTF-16 encoding is damaged")),
-    }
-}
-
-/// Decodes UTF-16 without a byte-order mark. The zero bytes of Latin letters and line ends show the
-/// byte order, if most characters are of that kind.
-fn unmarked_utf16(bytes: &[u8]) -> Result<String> {
-    let zeros = |start: usize| bytes.iter().skip(start).step_by(2).filter(|b| **b == 0).count();
-    // The zero bytes at even and at odd offsets. A character has two bytes, so `n * 4 > len` means
-    // that more than half of the characters have a zero byte.
-    match (zeros(0), zeros(1)) {
-        (0, n) if n * 4 > bytes.len() => utf16(bytes, u16::from_le_bytes),
-        (n, 0) if n * 4 > bytes.len() => utf16(bytes, u16::from_be_bytes),
-        _ => Err(unreadable("it contains zero bytes")),
-    }
 }
 
 /// Returns the only non-blank line of a file with a password, secret or key. Spaces in the line are
@@ -180,8 +169,6 @@ mod tests {
             marked.clone().into_bytes(),
             utf16(&marked, u16::to_le_bytes),
             utf16(&marked, u16::to_be_bytes),
-            utf16(&windows, u16::to_le_bytes),
-            utf16(TEXT, u16::to_be_bytes),
             TEXT.replace('\n', "\r").into_bytes(),
         ] {
             assert_eq!(decode(&saved).as_deref(), Ok(TEXT), "{saved:?}");
@@ -199,6 +186,8 @@ mod tests {
             b"a\0b\0c\0\0d",
             b"PK\x03\x04\0\0\0\0",
             &odd,
+            &utf16("no mark\n", u16::to_le_bytes),
+            &utf16("no mark\n", u16::to_be_bytes),
             &[0xff, 0xfe, 0, 0xd8],
             &[0xff, 0xfe, 0, 0],
         ] {
@@ -220,6 +209,20 @@ mod tests {
         assert_eq!(single_line(" a \n"), Ok(" a "));
         assert!(single_line("\n \n").unwrap_err().message.contains("empty"));
         assert!(single_line("a\nb\n").unwrap_err().message.contains("2 lines"));
+    }
+
+    #[test]
+    fn only_plain_words_reach_a_shell_without_quotes() {
+        assert_eq!(
+            ["/srv/a-1.b", "", "{a,b}", "it's"].map(shell_word),
+            ["/srv/a-1.b", "''", "'{a,b}'", r"'it'\''s'"]
+        );
+    }
+
+    #[test]
+    fn only_unreserved_characters_stay_in_a_url() {
+        assert_eq!(percent_encode_path("a b/ü~+-._"), "a%20b/%C3%BC~%2B-._");
+        assert_eq!(percent_encode("a/b"), "a%2Fb");
     }
 
     #[test]

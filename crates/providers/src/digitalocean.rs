@@ -13,10 +13,10 @@ use mainstay_drivers::{
     },
     wait::Wait,
 };
-use mainstay_logins::sigv4::encode_component;
 use mainstay_model::{
     Error, ErrorCode, Result,
     provider::{MachinePlan, Price, ProviderRegion},
+    text::percent_encode,
 };
 use reqwest::Method;
 use serde::Deserialize;
@@ -332,7 +332,7 @@ impl Provider for DigitalOcean {
             Some(chosen) => {
                 let image: Option<Image> = self
                     .api
-                    .get(&format!("/v2/images/{}", encode_component(chosen)), "image")
+                    .get(&format!("/v2/images/{}", percent_encode(chosen)), "image")
                     .await?;
                 image.filter(|image| image.is_available(region)).map(|_| chosen.clone())
             }
@@ -451,7 +451,7 @@ impl Provider for DigitalOcean {
                 self.api
                     .write(
                         Method::PUT,
-                        &format!("/v2/firewalls/{}", encode_component(id)),
+                        &format!("/v2/firewalls/{}", percent_encode(id)),
                         Some(&body),
                     )
                     .await?,

@@ -1,9 +1,8 @@
 //! Code for SQLite only: the path and permissions of the database file, and copying it.
 
-use mainstay_model::{Error, ErrorCode, Result};
+use mainstay_model::{Error, ErrorCode, Result, text::percent_encode_path};
 use sqlx::{AnyConnection, sqlite::SqliteConnectOptions};
 use std::{
-    fmt::Write,
     fs::{File, OpenOptions},
     os::unix::fs::{OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
@@ -15,19 +14,7 @@ pub fn url(path: &Path) -> Result<String> {
     let text = path
         .to_str()
         .ok_or_else(|| Error::invalid("data_dir", format!("{} is not UTF-8", path.display())))?;
-    let mut url = String::from("sqlite://");
-    for b in text.bytes() {
-        match b {
-            b'/' | b'.' | b'-' | b'_' | b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' => {
-                url.push(char::from(b))
-            }
-            _ => {
-                // Writing to a String cannot fail.
-                let _ = write!(url, "%{b:02X}");
-            }
-        }
-    }
-    Ok(url)
+    Ok(format!("sqlite://{}", percent_encode_path(text)))
 }
 
 /// Returns the file that `url` names. Its path must be absolute.

@@ -2,7 +2,7 @@
 //! own](super::users) and own their files. Otherwise everything belongs to Mainstay's own user.
 
 use mainstay_drivers::files;
-use mainstay_model::{Error, ErrorCode, Result};
+use mainstay_model::{Error, ErrorCode, Result, text::shell_word};
 use nix::unistd::User;
 use rustix::fs::{Gid, Uid};
 use std::{os::unix::fs::MetadataExt, path::Path};
@@ -90,7 +90,7 @@ impl Owner {
             "the database runs as user \"{}\", which has no access to {}; run: chmod {mode_change} {}",
             self.name,
             dir.display(),
-            shell_quoted(dir)
+            shell_word(&dir.to_string_lossy())
         );
         Error::new(mainstay_model::ErrorKind::Forbidden, ErrorCode::UnreachableDirectory, message)
     }
@@ -104,17 +104,6 @@ fn no_such_user(name: &str) -> Error {
             "this host has no user \"{name}\"; run: useradd --system {name}, or choose another user with --engine-user"
         ),
     )
-}
-
-/// Quotes the path for a shell if necessary.
-fn shell_quoted(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@".contains(c);
-    if text.chars().all(is_plain) {
-        text.into_owned()
-    } else {
-        format!("'{}'", text.replace('\'', "'\\''"))
-    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use mainstay_drivers::{
     install::SELF_CONTAINED_MARKER,
     runtime::{Runtime, ToolCommand},
 };
-use mainstay_model::{Error, ErrorCode, Result, error::sanitize};
+use mainstay_model::{Error, ErrorCode, Result, error::sanitize, text::shell_quote};
 use std::{
     collections::BTreeMap,
     fs::{self, File},
@@ -189,8 +189,8 @@ fn link_postgis_controls(staging: &Path) -> Result<()> {
 fn set_erlang_root(staging: &Path, home: &Path) -> Result<()> {
     let root = staging.join(ERLANG_ROOT);
     let of_host = format!("ROOTDIR=/{ERLANG_ROOT}\n");
-    let quoted = text(&home.join(ERLANG_ROOT)).replace('\'', r"'\''");
-    let of_build = format!("ROOTDIR='{quoted}'\n");
+    let quoted = shell_quote(&text(&home.join(ERLANG_ROOT)));
+    let of_build = format!("ROOTDIR={quoted}\n");
     // The folder of the runtime system has a copy of the script.
     let folders = fs::read_dir(&root).into_iter().flatten().flatten().map(|entry| entry.path());
     for script in folders.chain([root.clone()]).map(|folder| folder.join("bin/erl")) {

@@ -32,7 +32,7 @@ use mainstay_engine_support::{
 };
 use mainstay_model::{
     ActionKind, Error, ErrorCode, Message, Sensitive, backup::Check, build::plain_version,
-    error::sanitize, health::CreatedExtension,
+    error::sanitize, health::CreatedExtension, text::shell_quote,
 };
 use std::{collections::BTreeSet, path::Path};
 
@@ -278,7 +278,7 @@ fn pg_upgrade_command(old: &Node, new: &Node) -> ToolCommand {
 /// passes it to a shell.
 fn config_option(node: &Node) -> String {
     let file = arg(&node.paths.run.join("isolated.conf"));
-    format!("-c config_file='{}'", file.replace('\'', r"'\''"))
+    format!("-c config_file={}", shell_quote(&file))
 }
 
 /// Builds the error of a failed `pg_upgrade`. The tool writes its objections into files, and its

@@ -5,9 +5,12 @@ use super::{
     REPOSITORY, REPOSITORY_DIR, S3_CA, S3_REGION, S3_URL, SEARCH_URL, STORE_DIR, buckets,
     stores::{SNAPSHOTS_DIR, ZEEBE_DIR},
 };
-use crate::attached::{checksum_step, shell_quote};
+use crate::attached::checksum_step;
 use mainstay_drivers::attached::URL_SETTING;
-use mainstay_model::backup::{BackupMetadata, RestoreStep};
+use mainstay_model::{
+    backup::{BackupMetadata, RestoreStep},
+    text::shell_quote,
+};
 
 /// The keys in a backup's `names`, which also has the settings.
 pub(super) const BACKUP_ID: &str = "backup_id";

@@ -8,6 +8,7 @@ use super::api::query_rows;
 use mainstay_drivers::{Result, engine::Node, files::unblocked, progress::Progress, wait::Wait};
 use mainstay_engine_support::migrating::cancellable;
 use mainstay_model::{backup::Check, error::sanitize};
+use percent_encoding::percent_decode_str;
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
 /// A table may be mutated all the time, and a marked backup is better than none.
@@ -51,7 +52,9 @@ fn parse_manifest(manifest: &str) -> Option<String> {
     for (path, _) in manifest.split("<name>").filter_map(|rest| rest.split_once("</name>")) {
         let parts: Vec<&str> = path.split('/').collect();
         if let ["data", database, table, "mutations", _] = parts[..] {
-            tables.insert(sanitize(&format!("{}.{}", unescape(database), unescape(table))));
+            // The server percent-encodes names for paths.
+            let name = format!("{database}.{table}");
+            tables.insert(sanitize(&percent_decode_str(&name).decode_utf8_lossy()));
         }
     }
     let named: Vec<&str> = tables.iter().take(MAX_NAMED).map(String::as_str).collect();
@@ -60,17 +63,6 @@ fn parse_manifest(manifest: &str) -> Option<String> {
         0 => Some(named.join(", ")),
         more => Some(format!("{} and {more} more", named.join(", "))),
     }
-}
-
-/// Decodes a name that the server has percent-encoded for a path.
-fn unescape(name: &str) -> String {
-    let mut pieces = name.split('%');
-    let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
-    for (digits, rest) in pieces.filter_map(|piece| piece.split_at_checked(2)) {
-        bytes.extend(hex::decode(digits).unwrap_or_default());
-        bytes.extend(rest.bytes());
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// Returns the failed check of a restore whose `tables` have unfinished mutations. Its name ends

@@ -2,6 +2,7 @@
 //! query string.
 
 use super::{OpenSearch, accounts::cluster_user_api};
+use crate::http::encode_name;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -30,7 +31,7 @@ impl AssertionQueries for OpenSearch {
         let response = api
             .fetch(
                 Method::POST,
-                &format!("/{}/_search?allow_partial_search_results=false", percent_encode(index)),
+                &format!("/{}/_search?allow_partial_search_results=false", encode_name(index)),
                 Some(&search),
             )
             .await?;
@@ -41,17 +42,4 @@ impl AssertionQueries for OpenSearch {
             _ => Err(api.refusal_error("counting documents", &response)),
         }
     }
-}
-
-/// Percent-encodes a name for the path of a URL.
-pub(super) fn percent_encode(name: &str) -> String {
-    name.bytes()
-        .map(|byte| {
-            if byte.is_ascii_alphanumeric() {
-                char::from(byte).to_string()
-            } else {
-                format!("%{byte:02X}")
-            }
-        })
-        .collect()
 }

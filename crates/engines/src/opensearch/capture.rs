@@ -7,12 +7,11 @@
 
 use super::{
     api::{admin_api, get},
-    assertion_queries::percent_encode,
     config::{SNAPSHOT_DIR, repositories_dir},
     index_states::IndexStates,
     shards::{Shards, object_values},
 };
-use crate::http::{Api, elements, text};
+use crate::http::{Api, elements, encode_name, text};
 use mainstay_drivers::{
     Result,
     engine::{ClusterPeer, Node},
@@ -284,7 +283,7 @@ pub(super) async fn refresh(api: &Api) -> Result<BTreeSet<String>> {
     let skipped: BTreeSet<String> =
         unassigned.into_iter().take(MAX_SKIPPED).map(String::from).collect();
     let exclusions: Vec<String> =
-        skipped.iter().map(|name| format!("-{}", percent_encode(name))).collect();
+        skipped.iter().map(|name| format!("-{}", encode_name(name))).collect();
     let indices =
         if exclusions.is_empty() { String::new() } else { format!("/*,{}", exclusions.join(",")) };
     let path = format!("{indices}/_refresh?expand_wildcards=open,hidden&ignore_unavailable=true");

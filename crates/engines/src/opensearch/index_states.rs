@@ -1,10 +1,8 @@
 //! The states of indices that a snapshot does not keep. A restore opens every index, and an index
 //! whose metadata is blocked fails the whole snapshot, so that block is lifted meanwhile.
 
-use super::{
-    api::{admin_api, get},
-    assertion_queries::percent_encode,
-};
+use super::api::{admin_api, get};
+use crate::http::encode_name;
 use mainstay_drivers::{Result, engine::Node, files};
 use mainstay_model::Error;
 use reqwest::Method;
@@ -57,7 +55,7 @@ impl IndexStates {
         let api = admin_api(node)?;
         let setting = json!({ "index.blocks.metadata": is_blocked });
         for index in &self.blocked {
-            let path = format!("/{}/_settings", percent_encode(index));
+            let path = format!("/{}/_settings", encode_name(index));
             let response = api.fetch(Method::PUT, &path, Some(&setting)).await?;
             if !response.status.is_success() && !response.is_not_found() {
                 return Err(api.refusal_error("changing the block of an index", &response));

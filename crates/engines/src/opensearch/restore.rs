@@ -3,7 +3,6 @@
 use super::{
     OpenSearch,
     api::{admin_api, get},
-    assertion_queries::percent_encode,
     capture::{
         DOCUMENTS_PREFIX, PLUGIN_INDEX_PREFIXES, SNAPSHOT_NAME, UNLIMITED_TIMEOUT, capture,
         count_documents, refresh,
@@ -13,7 +12,7 @@ use super::{
     members::MemberPhase,
     shards::format_names,
 };
-use crate::http::{elements, text};
+use crate::http::{elements, encode_name, text};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -88,7 +87,7 @@ impl Backups for OpenSearch {
             .closed
             .extend(elements(&snapshot["metadata"]["closed"]).map(|name| text(name).to_string()));
         for index in &states.closed {
-            let path = format!("/{}/_close?ignore_unavailable=true", percent_encode(index));
+            let path = format!("/{}/_close?ignore_unavailable=true", encode_name(index));
             api.call(ACTION, Method::POST, &path, None).await?;
         }
         states.set_blocks(node, true).await?;
@@ -180,7 +179,7 @@ async fn restore_snapshot(node: &Node) -> Result<Value> {
     // A plugin that does not declare its indices has them in the backup, and has created them here.
     for index in elements(&snapshot["indices"]).map(text) {
         if PLUGIN_INDEX_PREFIXES.iter().any(|prefix| index.starts_with(prefix)) {
-            let path = format!("/{}?ignore_unavailable=true", percent_encode(index));
+            let path = format!("/{}?ignore_unavailable=true", encode_name(index));
             api.call(ACTION, Method::DELETE, &path, None).await?;
         }
     }

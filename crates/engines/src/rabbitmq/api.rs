@@ -59,15 +59,6 @@ pub(super) async fn delete(api: &Api, action: &str, path: &str) -> Result<()> {
     Err(api.refusal_error(action, &response))
 }
 
-/// Percent-encodes a name as one segment of a URL's path.
-pub(super) fn percent_encode(name: &str) -> String {
-    let escape = |byte: u8| match byte.is_ascii_alphanumeric() {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    name.bytes().map(escape).collect()
-}
-
 /// Maps the RabbitMQ name of each node in a cluster to whether the node is running.
 pub(super) type Members = BTreeMap<String, bool>;
 

@@ -5,12 +5,11 @@
 
 use super::{
     api::{
-        Members, contains_name, current_queues, format_names, list_members, management_api,
-        percent_encode, run_cli,
+        Members, contains_name, current_queues, format_names, list_members, management_api, run_cli,
     },
     member::Member,
 };
-use crate::http::{elements, text};
+use crate::http::{elements, encode_name, text};
 use mainstay_drivers::{Result, engine::Node, wait::Wait};
 use mainstay_model::{Error, ErrorCode, text::pluralize};
 use reqwest::Method;
@@ -167,11 +166,8 @@ pub(super) async fn add_member(node: &Node, queue: &Value, target: &str) -> Resu
         let args = ["add_replica", vhost.as_str(), "--", name, target];
         return run_cli(node, "rabbitmq-streams", target, &args).await;
     }
-    let path = format!(
-        "/api/queues/quorum/{}/{}/replicas/add",
-        percent_encode(vhost),
-        percent_encode(name)
-    );
+    let path =
+        format!("/api/queues/quorum/{}/{}/replicas/add", encode_name(vhost), encode_name(name));
     let body = json!({ "node": target });
     management_api(node)
         .call("adding a member to a queue", Method::POST, &path, Some(&body))

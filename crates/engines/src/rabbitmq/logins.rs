@@ -1,8 +1,8 @@
 //! Reads a broker's users. Passwords are compared with the stored hashes, so a check causes no
 //! failed login.
 
-use super::api::{delete, get, percent_encode};
-use crate::http::{Api, elements, text};
+use super::api::{delete, get};
+use crate::http::{Api, elements, encode_name, text};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::Result;
 use serde_json::Value;
@@ -35,7 +35,7 @@ pub(super) fn has_password(user: &Value, password: &str) -> bool {
 
 /// Closes the user's connections on all nodes.
 pub(super) async fn close_connections(api: &Api, name: &str) -> Result<()> {
-    let path = format!("connections/username/{}", percent_encode(name));
+    let path = format!("connections/username/{}", encode_name(name));
     delete(api, "closing the connections of a user", &path).await
 }
 

@@ -4,11 +4,11 @@
 //! created, so that any that are no longer in the plan are deleted from restored data.
 
 use super::{
-    api::{contains_name, delete, get, management_api, percent_encode},
+    api::{contains_name, delete, get, management_api},
     definitions,
     logins::{self, MAX_CONNECTIONS},
 };
-use crate::http::{Api, elements, text};
+use crate::http::{Api, elements, encode_name, text};
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::db_user::{DbAccess, DbAccount, DbUser};
 use serde_json::{Value, json};
@@ -82,12 +82,12 @@ pub(super) async fn put_account(node: &Node, account: &DbAccount) -> Result<()> 
         let user_definitions =
             json!({ "users": [user_definition(account, login)], "permissions": wanted });
         definitions::upsert(node, ACTION, &user_definitions).await?;
-        let path = format!("users/{}/permissions", percent_encode(login));
+        let path = format!("users/{}/permissions", encode_name(login));
         let granted = get(&api, ACTION, &path).await?;
         let surplus: Vec<_> = elements(&granted)
             .map(|entry| text(&entry["vhost"]))
             .filter(|vhost| !has_access_to(user, vhost))
-            .map(|vhost| format!("permissions/{}/{}", percent_encode(vhost), percent_encode(login)))
+            .map(|vhost| format!("permissions/{}/{}", encode_name(vhost), encode_name(login)))
             .collect();
         for path in surplus {
             delete(&api, ACTION, &path).await?;
@@ -98,7 +98,7 @@ pub(super) async fn put_account(node: &Node, account: &DbAccount) -> Result<()> 
 
 /// Deletes a user. The server also closes its connections.
 pub(super) async fn delete_user(api: &Api, name: &str) -> Result<()> {
-    delete(api, "deleting a user", &format!("users/{}", percent_encode(name))).await
+    delete(api, "deleting a user", &format!("users/{}", encode_name(name))).await
 }
 
 /// Deletes the logins that Mainstay created and that are not in the plan.

@@ -2,9 +2,10 @@
 
 use super::{
     RabbitMq,
-    api::{delete, management_api, percent_encode},
+    api::{delete, management_api},
     defaults, definitions, permissions,
 };
+use crate::http::encode_name;
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, users::DatabaseManager};
 use mainstay_model::db_user::{Database, DbAccess};
@@ -42,6 +43,6 @@ impl DatabaseManager for RabbitMq {
     async fn remove(&self, node: &Node, name: &str) -> Result<()> {
         // The server sends no response until it has deleted all queues.
         let api = management_api(node).with_timeout(definitions::REQUEST_TIMEOUT);
-        delete(&api, "deleting a virtual host", &format!("vhosts/{}", percent_encode(name))).await
+        delete(&api, "deleting a virtual host", &format!("vhosts/{}", encode_name(name))).await
     }
 }

@@ -3,7 +3,7 @@
 //! that token.
 
 use crate::{
-    attached::{BackupSource, CapturedFiles, checksum_step, setting, shell_quote, text_parameter},
+    attached::{BackupSource, CapturedFiles, checksum_step, setting, text_parameter},
     etcd::restore::is_intact_snapshot,
     http::{Api, HttpTarget},
 };
@@ -27,6 +27,7 @@ use mainstay_model::{
     Error, ErrorCode,
     backup::{BackupMetadata, RestoreStep},
     engine::Parameter,
+    text::shell_quote,
 };
 use reqwest::Method;
 use sha2::{Digest, Sha256};

@@ -1,10 +1,11 @@
-//! Opens a dump in the forms that people save it in: compressed with gzip, with a byte-order mark,
-//! or in UTF-16.
+//! Opens a dump in the forms that people save it in: compressed with gzip, or in UTF-8 or
+//! UTF-16 with a byte-order mark.
 
 use crate::{
     host_files,
     migrating::{GZIP, unreadable},
 };
+use encoding_rs::{Decoder, DecoderResult, UTF_8};
 use flate2::read::MultiGzDecoder;
 use mainstay_drivers::Result;
 use mainstay_model::Error;
@@ -49,8 +50,7 @@ pub enum Encoding {
     /// The file has no byte-order mark, so its bytes are passed on unchanged.
     Unmarked,
     Utf8,
-    Utf16Le,
-    Utf16Be,
+    Utf16,
 }
 
 pub struct DumpFile {
@@ -86,43 +86,36 @@ impl DumpFile {
                 format!("the dump is {description}; unpack it with {program} first"),
             ));
         }
-        if matches!(dump.encoding, Encoding::Utf16Le | Encoding::Utf16Be) {
+        if dump.encoding == Encoding::Utf16 {
             dump.has_new_line_ends = detect_powershell_redirect(DumpFile::decode(path)?, option)?;
         }
         Ok(dump)
     }
 
-    /// Opens the file, decompresses it, and detects its encoding. It does not check the content.
+    /// Opens the file, decompresses it, and decodes it as its byte-order mark says.
     fn decode(path: &Path) -> Result<DumpFile> {
         let (head, file) = peek(host_files::open(path)?)?;
         let is_packed = head.starts_with(&GZIP);
         let (head, mut bytes) =
             if is_packed { peek(MultiGzDecoder::new(file))? } else { (head, file) };
-        let (encoding, mark_length) = match head[..] {
-            [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
-                return Err(Error::invalid("file", "the dump is in UTF-32; save it as UTF-8"));
+        if let [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] = head[..] {
+            return Err(Error::invalid("file", "the dump is in UTF-32; save it as UTF-8"));
+        }
+        // No format of a dump begins like this, and an engine might skip the text after a zero.
+        if let [1..=127, 0, 1..=127, 0, ..] | [0, 1..=127, 0, 1..=127, ..] = head[..] {
+            let message = "the dump has zero bytes between its characters, like UTF-16 without a byte-order mark; save it as UTF-8";
+            return Err(Error::invalid("file", message));
+        }
+        let (encoding, (head, content)) = match encoding_rs::Encoding::for_bom(&head) {
+            None => (Encoding::Unmarked, (head, bytes)),
+            Some((marked, mark_length)) if marked == UTF_8 => {
+                bytes.read_exact(&mut [0; 3][..mark_length]).map_err(unreadable)?;
+                (Encoding::Utf8, peek(bytes)?)
             }
-            [0xef, 0xbb, 0xbf, ..] => (Encoding::Utf8, 3),
-            [0xff, 0xfe, ..] => (Encoding::Utf16Le, 2),
-            [0xfe, 0xff, ..] => (Encoding::Utf16Be, 2),
-            // Without a mark, UTF-16 shows in ASCII characters that alternate with zero bytes.
-            [1..=127, 0, 1..=127, 0, ..] => (Encoding::Utf16Le, 0),
-            [0, 1..=127, 0, 1..=127, ..] => (Encoding::Utf16Be, 0),
-            _ => (Encoding::Unmarked, 0),
-        };
-        bytes.read_exact(&mut [0; 3][..mark_length]).map_err(unreadable)?;
-        let (head, content) = match encoding {
-            Encoding::Unmarked | Encoding::Utf8 => peek(bytes)?,
-            Encoding::Utf16Le => peek(Utf16Reader {
-                bytes,
-                decode_unit: u16::from_le_bytes,
-                text: Cursor::default(),
-            })?,
-            Encoding::Utf16Be => peek(Utf16Reader {
-                bytes,
-                decode_unit: u16::from_be_bytes,
-                text: Cursor::default(),
-            })?,
+            Some((marked, _)) => {
+                let decoder = Some(marked.new_decoder_with_bom_removal());
+                (Encoding::Utf16, peek(Utf16Reader { bytes, decoder, text: Cursor::default() })?)
+            }
         };
         Ok(DumpFile { content, head, is_packed, encoding, has_new_line_ends: false })
     }
@@ -177,38 +170,34 @@ fn detect_powershell_redirect(mut dump: DumpFile, option: &str) -> Result<bool> 
     Err(Error::invalid("file", message))
 }
 
-/// Reads UTF-16 as UTF-8.
+/// Reads UTF-16 as UTF-8. Unlike the reader of `encoding_rs_io`, it fails at invalid bytes instead
+/// of replacing them.
 struct Utf16Reader {
     bytes: Content,
-    decode_unit: fn([u8; 2]) -> u16,
+    /// `None` after the end of the file.
+    decoder: Option<Decoder>,
     text: Cursor<String>,
-}
-
-impl Utf16Reader {
-    /// Decodes the next block. Returns an empty text at the end of the file.
-    fn decode_more(&mut self) -> io::Result<String> {
-        let mut bytes = vec![];
-        self.bytes.by_ref().take(BUFFER_BYTES as u64).read_to_end(&mut bytes)?;
-        // Do not split a surrogate pair.
-        if bytes
-            .last_chunk()
-            .is_some_and(|last| (0xd800..0xdc00).contains(&(self.decode_unit)(*last)))
-        {
-            self.bytes.by_ref().take(2).read_to_end(&mut bytes)?;
-        }
-        let (pairs, rest) = bytes.as_chunks();
-        let text = char::decode_utf16(pairs.iter().copied().map(self.decode_unit))
-            .collect::<std::result::Result<String, _>>();
-        text.ok().filter(|_| rest.is_empty()).ok_or_else(|| {
-            io::Error::other("it begins as UTF-16, but is cut off or goes on otherwise")
-        })
-    }
 }
 
 impl Read for Utf16Reader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.text.fill_buf()?.is_empty() {
-            self.text = Cursor::new(self.decode_more()?);
+        while self.text.fill_buf()?.is_empty()
+            && let Some(decoder) = &mut self.decoder
+        {
+            let block = self.bytes.fill_buf()?;
+            let is_last = block.is_empty();
+            let mut text = String::with_capacity(BUFFER_BYTES);
+            let (result, taken) =
+                decoder.decode_to_string_without_replacement(block, &mut text, is_last);
+            if let DecoderResult::Malformed(..) = result {
+                let message = "it begins as UTF-16, but is cut off or goes on otherwise";
+                return Err(io::Error::other(message));
+            }
+            self.bytes.consume(taken);
+            self.text = Cursor::new(text);
+            if is_last {
+                self.decoder = None;
+            }
         }
         self.text.read(buffer)
     }
@@ -251,10 +240,8 @@ mod tests {
         for (bytes, encoding) in [
             (text.clone().into_bytes(), Encoding::Unmarked),
             (marked.clone().into_bytes(), Encoding::Utf8),
-            (utf16_le(&marked), Encoding::Utf16Le),
-            (utf16_le(&text), Encoding::Utf16Le),
-            (utf16_be(&marked), Encoding::Utf16Be),
-            (utf16_be(&text), Encoding::Utf16Be),
+            (utf16_le(&marked), Encoding::Utf16),
+            (utf16_be(&marked), Encoding::Utf16),
         ] {
             assert!(
                 read_dump(&bytes) == Ok((text.clone().into_bytes(), encoding, false, false)),
@@ -267,7 +254,7 @@ mod tests {
         }
         assert_eq!(
             read_dump(&utf16_le("\u{feff}a;\r\n")),
-            Ok((b"a;\r\n".to_vec(), Encoding::Utf16Le, false, true))
+            Ok((b"a;\r\n".to_vec(), Encoding::Utf16, false, true))
         );
     }
 
@@ -284,6 +271,7 @@ mod tests {
             (utf16_le("\u{feff}--\r\n'M├╝ller'\r\n"), "line 2); create it again with tool --file"),
             (utf16_le("\u{feff}PGDMP\u{1}\u{e}\0"), "binary"),
             (utf16_le("\u{feff}abc")[..7].to_vec(), "cut off"),
+            (utf16_le("SELECT 1;"), "without a byte-order mark"),
         ] {
             let message = read_dump(&bytes).unwrap_err().message;
             assert!(message.contains(expected), "{expected}: {message}");

@@ -6,8 +6,8 @@ use crate::{
 };
 use jiff::Timestamp;
 use mainstay_drivers::wait::Wait;
-use mainstay_logins::sigv4::{CanonicalRequest, Signer, encode_component};
-use mainstay_model::Result;
+use mainstay_logins::sigv4::{CanonicalRequest, Signer};
+use mainstay_model::{Result, text::percent_encode};
 use reqwest::{Method, Url};
 use roxmltree::{Document, Node};
 use sha2::{Digest, Sha256};
@@ -34,7 +34,7 @@ impl Query {
     }
 
     pub fn with(mut self, name: &str, value: &str) -> Self {
-        self.form.push_str(&format!("&{name}={}", encode_component(value)));
+        self.form.push_str(&format!("&{name}={}", percent_encode(value)));
         self
     }
 

@@ -7,7 +7,9 @@ use mainstay_drivers::{
     ssh::{JoinArguments, MachineEtcd, MachineInspection, RemoteMachine, SshPublicKey},
 };
 use mainstay_logins::ssh::Connection;
-use mainstay_model::{Error, ErrorCode, HostId, Result, Secret, fleet::SshLogin};
+use mainstay_model::{
+    Error, ErrorCode, HostId, Result, Secret, fleet::SshLogin, text::shell_quote,
+};
 use russh::ChannelMsg;
 use sha2::{Digest, Sha256};
 use std::{
@@ -141,8 +143,7 @@ impl Machine {
 /// Builds the input for `sh -s`: all of `host.sh`, then a call of `function` with the quoted
 /// values.
 fn script(function: &str, values: &[&str]) -> String {
-    let quoted: String =
-        values.iter().map(|value| format!(" '{}'", value.replace('\'', r"'\''"))).collect();
+    let quoted: String = values.iter().map(|value| format!(" {}", shell_quote(value))).collect();
     format!("{SCRIPT}\n{function}{quoted}\n")
 }
 

@@ -176,12 +176,3 @@ fn object_path(kind: FileType, id: &Id) -> String {
         other => format!("{}/{}", other.dirname(), &*hex),
     }
 }
-
-/// Quotes a word for a shell, if it needs quoting.
-pub fn shell_quote(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%,=".contains(c);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
-}

@@ -38,7 +38,7 @@ mod wal_archive;
 pub use process::Borg;
 
 use crate::{
-    backends::{local, shell_quote},
+    backends::local,
     pool::{Pool, PoolLane},
     rate_limiter::RateLimiter,
     repository::{OpenMode, handle_key, repository_directory},
@@ -54,7 +54,7 @@ use mainstay_drivers::{
         Storage, StorageReport, StorageSpec, StorageUsage, StoredSnapshot, WAL_KIND,
     },
 };
-use mainstay_model::{Error, ErrorKind, Result, Secret, backup::BackupMetadata};
+use mainstay_model::{Error, ErrorKind, Result, Secret, backup::BackupMetadata, text::shell_word};
 use parking_lot::Mutex;
 use process::LONG_TIMEOUT;
 use repo::{BorgRepoState, CachedPassphrase, Repo};
@@ -440,12 +440,9 @@ impl Storage for BorgStorage {
     /// If there are several recovery keys, the commands are for the first.
     fn manual_commands(&self, snapshot: &str, key_file: &str, target: &str) -> Vec<String> {
         let repo = &self.repo;
-        let target = shell_quote(target);
+        let target = shell_word(target);
         let open_with = |file: &str| {
-            format!(
-                "export BORG_PASSCOMMAND={}",
-                shell_quote(&format!("cat {}", shell_quote(file)))
-            )
+            format!("export BORG_PASSCOMMAND={}", shell_word(&format!("cat {}", shell_word(file))))
         };
         let mut lines = match repo.address.ssh_args() {
             // The user supplies the SSH key file.
@@ -455,19 +452,19 @@ impl Storage for BorgStorage {
         lines.push(open_with(key_file));
         if let Some(recovery) = self.keys.recovery.first() {
             let passphrase = format!("{key_file}.borg");
-            let archive = shell_quote(&repo.passphrase_archive(recovery));
+            let archive = shell_word(&repo.passphrase_archive(recovery));
             lines.push(format!(
                 "(umask 077 && borg extract --stdout {archive} {} > {})",
                 keys::PASSPHRASE_FILE,
-                shell_quote(&passphrase)
+                shell_word(&passphrase)
             ));
             lines.push(open_with(&passphrase));
         }
         let repo = self.repo_for(snapshot);
-        lines.push(format!("borg check --verify-data {}", shell_quote(&repo.url)));
+        lines.push(format!("borg check --verify-data {}", shell_word(&repo.url)));
         lines.push(format!(
             "mkdir -p {target} && (cd {target} && borg extract {})",
-            shell_quote(&repo.archive_url(snapshot))
+            shell_word(&repo.archive_url(snapshot))
         ));
         lines.push(format!(
             "# With point-in-time recovery, the same passphrase opens the WAL archive in {}",

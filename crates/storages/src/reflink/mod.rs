@@ -23,10 +23,7 @@ mod put;
 pub use check::check;
 pub use directory::SnapshotDirectory;
 
-use crate::{
-    backends::shell_quote,
-    pool::{Pool, PoolLane},
-};
+use crate::pool::{Pool, PoolLane};
 use async_trait::async_trait;
 use mainstay_drivers::{
     progress::Progress,
@@ -35,7 +32,7 @@ use mainstay_drivers::{
         SnapshotSource, Storage, StorageUsage, StoredSnapshot,
     },
 };
-use mainstay_model::{Result, backup::BackupMetadata};
+use mainstay_model::{Result, backup::BackupMetadata, text::shell_word};
 use std::sync::{Arc, atomic::AtomicBool};
 
 /// The snapshots of one cluster.
@@ -159,11 +156,11 @@ impl Storage for Snapshots {
     fn manual_commands(&self, snapshot: &str, _key_file: &str, target: &str) -> Vec<String> {
         let files = self.snapshot_dir.snapshot_path(snapshot).join(directory::FILES_DIR);
         vec![
-            format!("mkdir -p -m 700 {}", shell_quote(target)),
+            format!("mkdir -p -m 700 {}", shell_word(target)),
             format!(
                 "cp -a --reflink=auto {}/. {}/",
-                shell_quote(&files.display().to_string()),
-                shell_quote(target)
+                shell_word(&files.display().to_string()),
+                shell_word(target)
             ),
         ]
     }

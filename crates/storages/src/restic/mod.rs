@@ -59,7 +59,7 @@ pub use repo::Clock;
 pub use repo_state::RepoState;
 
 use crate::{
-    backends::{ManualAccess, shell_quote},
+    backends::ManualAccess,
     pool::{Pool, PoolLane},
     record::Record,
     repository::OpenMode,
@@ -77,7 +77,9 @@ use mainstay_drivers::{
     },
     wait::Wait,
 };
-use mainstay_model::{Error, ErrorCode, Result, Secret, Time, backup::BackupMetadata};
+use mainstay_model::{
+    Error, ErrorCode, Result, Secret, Time, backup::BackupMetadata, text::shell_word,
+};
 use read_cache::ReadCache;
 use repo::Repo;
 use rustic_core::{FileType, Id};
@@ -438,13 +440,13 @@ impl Storage for Restic {
         // write a lock.
         let restic = format!(
             "restic -r {}{options} --password-file {} --no-lock",
-            shell_quote(&self.repo.objects.location()),
-            shell_quote(key_file)
+            shell_word(&self.repo.objects.location()),
+            shell_word(key_file)
         );
         before.extend([
             format!("{restic} snapshots"),
             format!("{restic} check --read-data"),
-            format!("{restic} restore {} --target {}", shell_quote(snapshot), shell_quote(target)),
+            format!("{restic} restore {} --target {}", shell_word(snapshot), shell_word(target)),
         ]);
         before
     }

@@ -72,7 +72,7 @@ pub(super) async fn load(target: Target<'_>, dump: &Path, progress: &Progress) -
         database: node.plan.accounts.user.database.clone().unwrap_or_default(),
         is_only_database: node.migration.database.is_some(),
         only_innodb: target.only_innodb(),
-        was_utf16: matches!(file.encoding, Encoding::Utf16Le | Encoding::Utf16Be),
+        was_utf16: file.encoding == Encoding::Utf16,
         client_output: Some(File::from(OwnedFd::from(client_output))),
     };
     let filter = target.set_up(DumpFilter::for_upload(dialect(node).vendor, upload));

@@ -12,7 +12,7 @@ use crate::{
     parameters,
 };
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::{ActionKind, error::sanitize, migration::MigrationCheck};
+use mainstay_model::{ActionKind, error::sanitize, migration::MigrationCheck, text::shell_word};
 use std::collections::BTreeMap;
 
 const NAME: &str = "settings";
@@ -91,8 +91,6 @@ fn command(node: &Node, name: &str, value: &str, has_own_value: bool) -> String 
         let value = if name == SEARCH_PATH { value.into() } else { literal(value) };
         return format!("ALTER DATABASE {} SET {name} = {value}", ident(login::database(node)));
     }
-    let is_plain = value.chars().all(|c| c.is_ascii_alphanumeric() || "_/.+-".contains(c));
-    let value = if is_plain { value.into() } else { format!("'{}'", value.replace('\'', "'\\''")) };
     let change = ActionKind::ChangeSettings.on(&node.plan.cluster_name);
-    change.with_args(format!("--set {name}={value}")).to_string()
+    change.with_args(format!("--set {name}={}", shell_word(value))).to_string()
 }

@@ -5,9 +5,9 @@ use super::{
     options::Options,
 };
 use crate::{
-    http::{Api, elements, text},
+    http::{Api, elements, encode_name, text},
     http_import::source_changed,
-    opensearch::{api::admin_api, assertion_queries::percent_encode, shards::format_names},
+    opensearch::{api::admin_api, shards::format_names},
 };
 use mainstay_drivers::{Result, engine::Node, migration::MigratedData};
 use mainstay_engine_support::staged::SERVER_STALL_TIMEOUT;
@@ -167,7 +167,7 @@ async fn compare_page(node: &Node, hits: &[&Value], copy: &Index) -> Result<()> 
             None => json!({ "_id": hit["_id"] }),
         });
     }
-    let path = format!("/{}/_mget", percent_encode(&copy.name));
+    let path = format!("/{}/_mget", encode_name(&copy.name));
     let request = json!({ "docs": docs });
     let response = admin_api(node)?.call(ACTION, Method::POST, &path, Some(&request)).await?;
     for (i, hit) in hits.iter().enumerate() {

@@ -10,10 +10,9 @@ use super::{
     trial::{Refusals, refusal_reason},
 };
 use crate::{
-    http::{Api, elements, text},
+    http::{Api, elements, encode_name, text},
     opensearch::{
         api::{admin_api, get},
-        assertion_queries::percent_encode,
         capture::UNLIMITED_TIMEOUT,
         config::relay_address,
     },
@@ -89,7 +88,7 @@ impl Transfer<'_> {
                 "aliases": index.aliases,
             });
             let title = format!("index {}", sanitize(&index.name));
-            let path = format!("/{}", percent_encode(&index.name));
+            let path = format!("/{}", encode_name(&index.name));
             self.try_put(&title, &path, Some(&body), &mut refusals).await?;
         }
         for definition in &inventory.definitions {
@@ -135,13 +134,13 @@ impl Transfer<'_> {
         refusals: &mut Refusals,
     ) -> Result<()> {
         let title = format!("data stream {}", sanitize(name));
-        let path = format!("/_data_stream/{}", percent_encode(name));
+        let path = format!("/_data_stream/{}", encode_name(name));
         if !self.try_put(&title, &path, None, refusals).await? {
             return Ok(());
         }
         for (generation, index) in backing.iter().enumerate() {
             let newest = self.start_generation(name, generation).await?;
-            let mapping_path = format!("/{}/_mapping", percent_encode(&newest));
+            let mapping_path = format!("/{}/_mapping", encode_name(&newest));
             self.try_put(&title, &mapping_path, Some(&index.portable_mappings()), refusals).await?;
         }
         let action = format!("trying the {title}");
@@ -153,7 +152,7 @@ impl Transfer<'_> {
     async fn start_generation(&self, name: &str, generation: usize) -> Result<String> {
         let title = format!("data stream {}", sanitize(name));
         let action = format!("creating the {title}");
-        let stream = percent_encode(name);
+        let stream = encode_name(name);
         let api = admin_api(self.node)?;
         if generation > 0 {
             api.call(&action, Method::POST, &format!("/{stream}/_rollover"), None).await?;
@@ -174,7 +173,7 @@ impl Transfer<'_> {
 
     async fn put_settings(&self, index: &str, settings: &Value) -> Result<()> {
         let title = format!("settings of {}", sanitize(index));
-        self.put(&title, &format!("/{}/_settings", percent_encode(index)), Some(settings)).await
+        self.put(&title, &format!("/{}/_settings", encode_name(index)), Some(settings)).await
     }
 
     /// Copies a data stream. Only its newest backing index accepts documents, so the stream is
@@ -182,10 +181,10 @@ impl Transfer<'_> {
     async fn copy_stream(&self, name: &str, backing: &[Index]) -> Result<()> {
         let title = format!("data stream {}", sanitize(name));
         let action = format!("creating the {title}");
-        self.put(&title, &format!("/_data_stream/{}", percent_encode(name)), None).await?;
+        self.put(&title, &format!("/_data_stream/{}", encode_name(name)), None).await?;
         for (generation, index) in backing.iter().enumerate() {
             let newest = self.start_generation(name, generation).await?;
-            let path = format!("/{}", percent_encode(&newest));
+            let path = format!("/{}", encode_name(&newest));
             self.put(&title, &format!("{path}/_mapping"), Some(&index.portable_mappings())).await?;
             let api = admin_api(self.node)?;
             let created =

@@ -1,9 +1,6 @@
 //! Reads a server's definitions: its stored scripts, pipelines and templates.
 
-use crate::{
-    http::{Api, elements, text},
-    opensearch::assertion_queries::percent_encode,
-};
+use crate::http::{Api, elements, encode_name, text};
 use mainstay_drivers::Result;
 use mainstay_model::error::sanitize;
 use reqwest::Method;
@@ -106,7 +103,7 @@ impl Definition {
     }
 
     pub fn path(&self) -> String {
-        format!("{}/{}", self.kind.noun_and_path().1, percent_encode(&self.name))
+        format!("{}/{}", self.kind.noun_and_path().1, encode_name(&self.name))
     }
 }
 

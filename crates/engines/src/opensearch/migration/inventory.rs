@@ -6,8 +6,8 @@ use super::{
     options::Options,
 };
 use crate::{
-    http::{Api, elements, text},
-    opensearch::{api::get, assertion_queries::percent_encode, shards::object_values},
+    http::{Api, elements, encode_name, text},
+    opensearch::{api::get, shards::object_values},
 };
 use mainstay_drivers::Result;
 use mainstay_model::{Error, ErrorCode, error::sanitize};
@@ -209,13 +209,13 @@ impl Index {
     pub fn search_path(&self, query: &str) -> String {
         let has_pipeline = !self.settings["index.search.default_pipeline"].is_null();
         let pipeline = if has_pipeline { "&search_pipeline=_none" } else { "" };
-        format!("/{}/_search?{query}{pipeline}", percent_encode(&self.name))
+        format!("/{}/_search?{query}{pipeline}", encode_name(&self.name))
     }
 
     /// Makes all writes visible to searches, and counts the documents.
     pub async fn refresh_and_count(&self, api: &Api) -> Result<u64> {
         let action = format!("counting the documents of {}", sanitize(&self.name));
-        api.call(&action, Method::POST, &format!("/{}/_refresh", percent_encode(&self.name)), None)
+        api.call(&action, Method::POST, &format!("/{}/_refresh", encode_name(&self.name)), None)
             .await?;
         let query = "size=0&track_total_hits=true&allow_partial_search_results=false";
         let response = get(api, &action, &self.search_path(query)).await?;

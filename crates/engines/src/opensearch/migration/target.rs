@@ -3,11 +3,8 @@
 
 use super::{definitions::Definition, inventory::resolve_names, options::belongs_to_plugin};
 use crate::{
-    http::{elements, text},
-    opensearch::{
-        api::{admin_api, get},
-        assertion_queries::percent_encode,
-    },
+    http::{elements, encode_name, text},
+    opensearch::api::{admin_api, get},
 };
 use mainstay_drivers::{Result, engine::Node, wait::Wait};
 use mainstay_model::Error;
@@ -23,7 +20,7 @@ pub(super) async fn list_contents(node: &Node) -> Result<Vec<(String, String)>> 
     let names = resolve_names(&api).await?;
     let definitions = Definition::list(&api).await?;
     let entry =
-        |parent: &str, name: &str| (name.to_string(), format!("{parent}/{}", percent_encode(name)));
+        |parent: &str, name: &str| (name.to_string(), format!("{parent}/{}", encode_name(name)));
     let streams =
         elements(&names["data_streams"]).map(|item| entry("/_data_stream", text(&item["name"])));
     let indices = elements(&names["indices"])

@@ -12,9 +12,9 @@ use super::{
     target,
 };
 use crate::{
-    http::{elements, text},
+    http::{elements, encode_name, text},
     rabbitmq::{
-        api::{delete, get, management_api, percent_encode, run_cli},
+        api::{delete, get, management_api, run_cli},
         config::{PLUGINS, PLUGINS_FILE},
         definitions,
         member::Member,
@@ -65,7 +65,7 @@ pub(super) async fn drain(node: &Node, source: &Source<'_>, progress: &Progress)
     };
     let run_result = shovels.run(progress).await;
     let stopped = shovels.stop_all().await;
-    let deleted = source.delete(&format!("users/{}", percent_encode(&shovels.user))).await;
+    let deleted = source.delete(&format!("users/{}", encode_name(&shovels.user))).await;
     let leftover = format!("the temporary user {} may be left at the source", shovels.user);
     match (run_result.and(stopped), deleted) {
         (result, Ok(())) => result,
@@ -145,7 +145,7 @@ impl Shovels<'_> {
     /// Creates the temporary user at the source, sets up TLS, and enables the shovel plugin.
     async fn prepare(&self) -> Result<()> {
         let user = json!({ "password": self.password.reveal(), "tags": "" });
-        self.source.put(&format!("users/{}", percent_encode(&self.user)), &user).await?;
+        self.source.put(&format!("users/{}", encode_name(&self.user)), &user).await?;
         if let Some(ca) = &self.source.login.ca {
             self.node.put_files(vec![private_file(self.ca_file(), ca.as_str())]).await?;
         }
@@ -241,7 +241,7 @@ impl Shovels<'_> {
     ) -> Result<()> {
         // Some versions require the `configure` permission even to check whether a queue exists.
         let permissions = json!({ "configure": ".*", "write": "^$", "read": ".*" });
-        let path = format!("permissions/{}/{}", percent_encode(vhost), percent_encode(&self.user));
+        let path = format!("permissions/{}/{}", encode_name(vhost), encode_name(&self.user));
         self.source.put(&path, &permissions).await?;
         let value = json!({
             "src-uri": self.source_uri(vhost),
@@ -249,7 +249,7 @@ impl Shovels<'_> {
             "src-predeclared": true,
             "src-prefetch-count": PREFETCH,
             "src-delete-after": max_messages.map_or_else(|| json!("never"), Value::from),
-            "dest-uri": format!("amqp:///{}", percent_encode(vhost)),
+            "dest-uri": format!("amqp:///{}", encode_name(vhost)),
             "dest-queue": queue,
             "dest-predeclared": true,
             "ack-mode": "on-confirm",
@@ -266,10 +266,10 @@ impl Shovels<'_> {
         let login = self.source.login;
         let address_and_vhost = format!(
             "{}:{}@{}/{}",
-            percent_encode(&self.user),
-            percent_encode(self.password.reveal()),
+            encode_name(&self.user),
+            encode_name(self.password.reveal()),
             SocketAddr::new(login.address, login.port),
-            percent_encode(vhost)
+            encode_name(vhost)
         );
         match login.tls {
             SourceTls::Off => format!("amqp://{address_and_vhost}"),
@@ -278,7 +278,7 @@ impl Shovels<'_> {
             }
             SourceTls::Verify => {
                 let own_ca = login.ca.as_ref().map(|_| arg(&self.ca_file()));
-                let ca = percent_encode(own_ca.as_deref().unwrap_or(trusted_certificates()));
+                let ca = encode_name(own_ca.as_deref().unwrap_or(trusted_certificates()));
                 format!(
                     "amqps://{address_and_vhost}?verify=verify_peer&cacertfile={ca}{}",
                     self.sni_parameter()
@@ -293,7 +293,7 @@ impl Shovels<'_> {
         let host = &self.source.login.host;
         match host.parse::<IpAddr>() {
             Ok(_) => String::new(),
-            Err(_) => format!("&server_name_indication={}", percent_encode(host)),
+            Err(_) => format!("&server_name_indication={}", encode_name(host)),
         }
     }
 
@@ -333,7 +333,7 @@ fn shovel_name(queue: &str) -> String {
 }
 
 fn shovel_path(vhost: &str, name: &str) -> String {
-    format!("parameters/shovel/{}/{}", percent_encode(vhost), percent_encode(name))
+    format!("parameters/shovel/{}/{}", encode_name(vhost), encode_name(name))
 }
 
 fn length_limit_error(queues: &str) -> Error {

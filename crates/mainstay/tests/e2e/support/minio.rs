@@ -1,8 +1,8 @@
 //! MinIO on loopback, with one bucket that has object lock. It checks signatures and policies, and
 //! hands out temporary credentials.
 
-use mainstay_logins::sigv4::{CanonicalRequest, Signer, encoded};
-use mainstay_model::Secret;
+use mainstay_logins::sigv4::{CanonicalRequest, Signer};
+use mainstay_model::{Secret, text::percent_encode};
 use mainstay_testkit::{missing, reserve_port, until};
 use sha2::{Digest, Sha256};
 use std::{
@@ -200,7 +200,7 @@ impl Minio {
 
     fn flags_of_policy(&self, policy: &str) -> Vec<String> {
         let body =
-            format!("Action=AssumeRole&Policy={}&Version=2011-06-15", encoded(policy, false));
+            format!("Action=AssumeRole&Policy={}&Version=2011-06-15", percent_encode(policy));
         let form = [("content-type", "application/x-www-form-urlencoded".to_owned())];
         let response = self.send("sts", ("POST", "/", ""), &form, &body).unwrap();
         let [key, secret, token] = ["AccessKeyId", "SecretAccessKey", "SessionToken"]

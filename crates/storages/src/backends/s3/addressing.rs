@@ -4,8 +4,10 @@
 use super::{request::Reply, xml};
 use crate::backends::outgoing;
 use mainstay_drivers::{egress::EgressPolicy, proxy, storage::S3Location};
-use mainstay_logins::sigv4::{encode_component, encode_path};
-use mainstay_model::{Error, Result, Secret};
+use mainstay_model::{
+    Error, Result, Secret,
+    text::{percent_encode, percent_encode_path},
+};
 use reqwest::{Certificate, Proxy, Url};
 use std::{net::IpAddr, time::Duration};
 
@@ -56,9 +58,9 @@ impl S3Addressing {
     /// already be encoded.
     pub fn target(&self, key: &str, query: &str) -> Result<Target> {
         let path = match &self.bucket {
-            Some(bucket) if key.is_empty() => format!("/{}", encode_component(bucket)),
-            Some(bucket) => format!("/{}/{}", encode_component(bucket), encode_path(key)),
-            None => format!("/{}", encode_path(key)),
+            Some(bucket) if key.is_empty() => format!("/{}", percent_encode(bucket)),
+            Some(bucket) => format!("/{}/{}", percent_encode(bucket), percent_encode_path(key)),
+            None => format!("/{}", percent_encode_path(key)),
         };
         let query = if query.is_empty() { String::new() } else { format!("?{query}") };
         let url = Url::parse(&format!("{}{path}{query}", self.base)).map_err(Error::internal)?;

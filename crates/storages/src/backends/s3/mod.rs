@@ -42,7 +42,7 @@ use listing::to_object;
 use mainstay_drivers::storage::{
     PathStyle, RepositoryId, S3Location, StorageReport, parse_directory,
 };
-use mainstay_model::{Error, ErrorCode, ProjectId, Result};
+use mainstay_model::{Error, ErrorCode, ProjectId, Result, text::shell_word};
 use request::BucketRequest;
 use reqwest::Method;
 use rustic_core::{FileType, Id};
@@ -247,7 +247,7 @@ impl Objects for S3 {
         let S3Location { s3_region, path_style, ca, .. } = &self.client.location;
         let region = s3_region
             .as_ref()
-            .map(|region| format!(" AWS_DEFAULT_REGION={}", super::shell_quote(region)))
+            .map(|region| format!(" AWS_DEFAULT_REGION={}", shell_word(region)))
             .unwrap_or_default();
         let mut options = String::new();
         match path_style {
@@ -259,7 +259,7 @@ impl Objects for S3 {
             options.push_str(" --cacert CA_FILE");
         }
         let export_key =
-            format!("export AWS_ACCESS_KEY_ID={}{region}", super::shell_quote(&login.access_key));
+            format!("export AWS_ACCESS_KEY_ID={}{region}", shell_word(&login.access_key));
         let mut before = vec![
             export_key,
             "read -rs AWS_SECRET_ACCESS_KEY && export AWS_SECRET_ACCESS_KEY".into(),

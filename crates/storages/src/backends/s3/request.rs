@@ -5,8 +5,8 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use jiff::Timestamp;
 use mainstay_drivers::traffic::TrafficCounters;
-use mainstay_logins::sigv4::{EMPTY_PAYLOAD_SHA256, encode_component};
-use mainstay_model::error::sanitize;
+use mainstay_logins::sigv4::EMPTY_PAYLOAD_SHA256;
+use mainstay_model::{error::sanitize, text::percent_encode};
 use md5::Md5;
 use reqwest::{Method, header::HeaderMap};
 use sha2::{Digest, Sha256};
@@ -127,7 +127,7 @@ impl BucketRequest {
         let mut pairs: Vec<_> = self
             .query
             .iter()
-            .map(|(name, value)| (encode_component(name), encode_component(value)))
+            .map(|(name, value)| (percent_encode(name), percent_encode(value)))
             .collect();
         pairs.sort();
         pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&")

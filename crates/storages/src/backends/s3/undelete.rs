@@ -13,8 +13,10 @@ use super::{
 use futures::{TryStreamExt, stream};
 use jiff::{SignedDuration, Timestamp};
 use mainstay_drivers::progress::Progress;
-use mainstay_logins::sigv4::{encode_component, encode_path};
-use mainstay_model::{Error, ErrorCode, Result, Time};
+use mainstay_model::{
+    Error, ErrorCode, Result, Time,
+    text::{percent_encode, percent_encode_path},
+};
 use reqwest::Method;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -209,8 +211,8 @@ impl S3 {
         let source = format!(
             "/{}/{}?versionId={}",
             self.client.location.bucket,
-            encode_path(key),
-            encode_component(&target.id)
+            percent_encode_path(key),
+            percent_encode(&target.id)
         );
         let request = BucketRequest::new(Method::PUT, key)
             .header(COPY_SOURCE_HEADER, source)

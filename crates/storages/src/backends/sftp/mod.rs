@@ -19,7 +19,7 @@ use super::{ManualAccess, Object, Objects, PutOutcome};
 use bytes::Bytes;
 use directory::disk_space;
 use mainstay_drivers::storage::{RepositoryId, StorageReport, parse_directory};
-use mainstay_model::{Error, ProjectId, Result};
+use mainstay_model::{Error, ProjectId, Result, text::shell_word};
 use russh_sftp::protocol::FileAttributes;
 use rustic_core::{FileType, Id};
 use sha2::{Digest, Sha256};
@@ -162,9 +162,6 @@ impl Objects for Sftp {
         let key = if self.client.has_password() { "" } else { "-i SSH_KEY_FILE " };
         let ssh =
             format!("ssh {key}-p {} {}@{} -s sftp", location.port, location.user, location.host);
-        ManualAccess {
-            before: vec![],
-            options: format!(" -o sftp.command={}", super::shell_quote(&ssh)),
-        }
+        ManualAccess { before: vec![], options: format!(" -o sftp.command={}", shell_word(&ssh)) }
     }
 }
