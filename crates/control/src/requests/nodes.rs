@@ -3,7 +3,10 @@
 //! A node is fenced if it must not start before it is rebuilt, such as a former primary after a
 //! forced promotion.
 
+pub mod lookup;
 pub mod shard_count;
+
+pub use lookup::find;
 
 use crate::{
     Actor, App, app,
@@ -166,19 +169,6 @@ pub fn too_few_copies_warning(app: &App, node: &NodeId) -> Option<Message> {
     let warning =
         warnings.into_iter().find(|warning| warning.kind == EngineWarningKind::TooFewCopies);
     warning.map(|warning| Message::new(warning.sentence, warning.actions))
-}
-
-/// Finds a node of the cluster by ID or name.
-pub fn find<'a>(topology: &'a Topology, id_or_name: &str) -> Result<&'a Node> {
-    let matches = |n: &&Node| n.id.as_str() == id_or_name || n.name == id_or_name;
-    topology.nodes.iter().find(matches).ok_or_else(|| {
-        let names: Vec<&str> = topology.nodes.iter().map(|n| n.name.as_str()).collect();
-        Error::not_found("node", id_or_name).with_hint(format!(
-            "cluster {} has {}",
-            topology.cluster.name,
-            names.join(", ")
-        ))
-    })
 }
 
 pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<NodeView>> {

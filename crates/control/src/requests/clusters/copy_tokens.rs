@@ -2,15 +2,23 @@
 
 use crate::{
     Actor, App,
-    requests::clusters::test_copies::{self, NewCopy},
+    ops::clusters::delete::cluster::DeleteCluster,
+    requests::{
+        call::{Call, Plan, Preview},
+        clusters::{
+            deletion::{self, Deletion},
+            test_copies::{self, NewCopy},
+            view, view_from_last_probes,
+        },
+    },
     services::clusters::{plans, require_managed, require_not_deleted},
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
-    ClusterName, Error, ProjectId, Result, amount,
-    cluster::Cluster,
+    ClusterName, Error, ErrorCode, OptionalExtension, Result, amount,
+    cluster::{Cluster, ClusterStatus},
     cluster_copy::{CopyScope, parse_lifetime},
 };
-use mainstay_store as store;
 
 const DEFAULT_LIFETIME: &str = "7d";
 const DEFAULT_MAX_COPIES: u32 = 20;
@@ -92,9 +100,53 @@ pub async fn resolve_source(app: &App, scope: &CopyScope, id_or_name: &str) -> R
     Ok(source)
 }
 
-pub async fn list_copies(app: &App, scope: &CopyScope) -> Result<Vec<Cluster>> {
-    let all = app.live_clusters().await?;
-    Ok(all.into_iter().filter(|cluster| scope.owns(cluster)).collect())
+/// Lists the copies of a limited token.
+pub async fn list_own(call: &Call, scope: &CopyScope) -> Result<dto::List<dto::Cluster>> {
+    let mut copies = call.app.live_clusters().await?;
+    copies.retain(|cluster| scope.owns(cluster));
+    let page = call.query.page(copies, |cluster| cluster.id.as_str())?;
+    let hosts = view::all_hosts(&call.app).await;
+    let mut items = vec![];
+    for cluster in page.items {
+        let probed = Box::pin(view_from_last_probes(&call.app, cluster)).await?;
+        items.push(view::redact_cluster(&call.actor, view::cluster(probed, &hosts)));
+    }
+    Ok(dto::List { items, next: page.next })
+}
+
+/// Deletes a copy of a limited token as its expiry would.
+pub async fn delete_own(call: Call, id: String, request: dto::DeleteCluster) -> Result<Plan> {
+    let cluster = call.unchanged_cluster(&id).await?;
+    let name = &cluster.name;
+    if request.now || request.destroy || request.delete_backups || request.keep_backups {
+        return Err(Error::forbidden(
+            "this token cannot decide about backups or machines; delete the copy without these options",
+        ));
+    }
+    if cluster.expires_at().is_none() {
+        return Err(Error::forbidden(format!(
+            "an admin has removed the expiry of {name}, so this token cannot delete it"
+        )));
+    }
+    let summary = format!("the copy {name} will be deleted, without a final backup");
+    let preview =
+        Preview::of::<DeleteCluster>(summary).without(&["final_backup", "remove_backups"]);
+    let how = Deletion { skip_final_backup: true, confirm: request.confirm, ..Deletion::default() };
+    Ok(Plan::start(preview, async move {
+        Box::pin(deletion::delete(&call.app, &requester(&call.actor), &cluster, how)).await
+    }))
+}
+
+/// Fails while the copy is being created, or if it was deleted, so that a limited token gets no
+/// password before the script has run.
+pub fn check_masked(copy: &Cluster) -> Result<()> {
+    if copy.phase == Some(ClusterStatus::Creating) {
+        return Err(Error::conflict(
+            ErrorCode::ClusterCreating,
+            format!("the copy {} is still being created; try again when it runs", copy.name),
+        ));
+    }
+    require_not_deleted(copy)
 }
 
 /// Returns the names of the copies that earlier tokens with this name and source have made with
