@@ -99,8 +99,7 @@ pub(crate) fn split_lists(texts: &[String]) -> Vec<String> {
     texts.iter().flat_map(|text| text::split_list(text)).map(String::from).collect()
 }
 
-/// Reads lines as they arrive. Input that is not plain UTF-8, such as UTF-16, is read to its end
-/// first.
+/// Reads lines as they arrive. Input in UTF-16 is read to its end first.
 pub(crate) struct Lines<R> {
     reader: R,
     /// The remaining lines, if the whole input was read at once.
@@ -122,10 +121,8 @@ impl<R: AsyncBufRead + Unpin> Lines<R> {
         let mut reader = (&mut self.reader).take(MAX_HELD_BYTES);
         reader.read_until(b'\n', &mut line).await?;
         let is_first = !std::mem::replace(&mut self.has_started, true);
-        // UTF-16 shows in zero bytes, or in its byte order mark.
-        let is_not_utf8 =
-            line.contains(&0) || matches!(line.as_slice(), [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
-        let is_read_whole = is_first && (is_not_utf8 || !line.ends_with(b"\n"));
+        let is_utf16 = matches!(line.as_slice(), [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+        let is_read_whole = is_first && (is_utf16 || !line.ends_with(b"\n"));
         if is_read_whole {
             reader.read_to_end(&mut line).await?;
         }
@@ -203,12 +200,12 @@ mod tests {
             script.as_bytes(),
             windows.as_bytes(),
             &wide,
-            &wide[2..],
             old.as_bytes(),
             script.trim_end().as_bytes(),
         ] {
             assert_eq!(lines(saved).await.as_ref(), Ok(&expected), "{saved:?}");
         }
+        assert!(lines(&wide[2..]).await.unwrap_err().message.contains("UTF-8"));
         assert_eq!(lines(b"").await, Ok(vec![]));
         assert!(lines(b"select 1;\nselect '\xe9';\n").await.unwrap_err().message.contains("UTF-8"));
     }

@@ -17,6 +17,7 @@ use mainstay_api_types::{
 use mainstay_model::{
     Time,
     amount::{format_duration, parse_duration},
+    text::shell_quote,
 };
 
 /// Runs the verb, and then lists the databases of its cluster.
@@ -45,9 +46,9 @@ pub(crate) async fn run_database(session: &Session, verb: DatabaseVerb) -> Outco
             };
             note(match (result.backup, result.until) {
                 (Some(backup), Some(until)) => format!(
-                    "database {database} deleted after backup {backup}; to bring it back: mainstay restore extract --until {} --database '{}' --to {cluster}",
+                    "database {database} deleted after backup {backup}; to bring it back: mainstay restore extract --until {} --database {} --to {cluster}",
                     until.format_for_flag(),
-                    database.replace('\'', r"'\''")
+                    shell_quote(&database)
                 ),
                 (Some(backup), None) if session.common.allow_data_loss => format!(
                     "database {database} deleted; backup {backup} has it, except the data whose loss you allowed"

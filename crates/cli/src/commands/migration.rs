@@ -18,6 +18,7 @@ use mainstay_model::{
     migration::{MigrationCheck, MigrationCheckResult, MigrationMethod, SourceEffect, SourceTls},
     open_enum::OpenEnum,
 };
+use percent_encoding::percent_decode_str;
 use std::{collections::BTreeMap, path::Path};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -380,15 +381,12 @@ async fn fit_to_server(session: &Session, source: MigrationSource) -> Outcome<Mi
     Ok(MigrationSource { scheme: None, options: BTreeMap::new(), ..source })
 }
 
-/// Decodes percent escapes, such as `%40` for `@`.
+/// Decodes percent escapes, such as `%40` for `@`. Returns `None` if a `%` begins no escape.
 fn percent_decode(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        bytes.push(u8::from_str_radix(part.get(..2)?, 16).ok()?);
-        bytes.extend_from_slice(part.get(2..)?.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
+    let decoded = percent_decode_str(text).decode_utf8().ok()?;
+    // Each escape is three bytes that become one. The library leaves any other `%` as it is.
+    let is_complete = text.len() - decoded.len() == 2 * text.matches('%').count();
+    is_complete.then(|| decoded.into_owned())
 }
 
 impl Show for MigrationSummary {

@@ -17,3 +17,7 @@ it('reads a key however it was saved', async () => {
     'key\r\n',
   ]);
 });
+
+it('refuses invalid bytes', async () => {
+  await expect(textOf(new Blob([new Uint8Array([0x63, 0xe9])]))).rejects.toThrow();
+});

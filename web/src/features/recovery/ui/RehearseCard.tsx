@@ -19,12 +19,22 @@ export function RehearseCard({
 }) {
   const [storage, setStorage] = useState<string>();
   const [text, setText] = useState('');
+  const [fileError, setFileError] = useState<string>();
   const look = useTryKey(project);
   const chosen = storage ?? storages[0]?.name ?? '';
   const said =
     look.data && look.variables.key === text
       ? keySays(look.data, look.variables.storage)
       : undefined;
+  const enter = (key: string) => {
+    setText(key);
+    setFileError(undefined);
+  };
+  const read = (file: File) =>
+    textOf(file).then(
+      (key) => enter(key.trim()),
+      () => setFileError('This is not a text file. Save it as UTF-8.'),
+    );
   const run = () => look.mutate({ key: text, storage: chosen });
   return (
     <Card
@@ -49,14 +59,13 @@ export function RehearseCard({
           label="Recovery key"
           description="Used for this test only, not saved"
           value={text}
-          onChange={(e) => setText(e.currentTarget.value)}
+          onChange={(e) => enter(e.currentTarget.value)}
+          error={fileError}
           autoComplete="off"
           visibilityToggleButtonProps={{ 'aria-label': 'Show the recovery key', tabIndex: 0 }}
         />
         <Group gap="sm">
-          <FileButton
-            onChange={(file) => void (file && textOf(file).then((t) => setText(t.trim())))}
-          >
+          <FileButton onChange={(file) => void (file && read(file))}>
             {(props) => (
               <Button variant="default" {...props}>
                 Choose file
