@@ -11,6 +11,7 @@ use mainstay_model::{
     AuditEntry, AuditId, AuditResult, Error, ErrorCode, ErrorKind, Result, error::sanitize,
     project::Project,
 };
+use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 use std::{
     net::IpAddr,
@@ -270,31 +271,8 @@ fn parse_path(template: &str, path: &str) -> (String, Vec<String>) {
     let parts = template.split('/').zip(path.split('/')).filter(|(t, _)| t.starts_with('{'));
     (
         noun.trim_end_matches('s').into(),
-        parts.map(|(_, p)| without_token(&percent_decode(p))).collect(),
+        parts.map(|(_, p)| without_token(&percent_decode_str(p).decode_utf8_lossy())).collect(),
     )
-}
-
-/// Percent-decodes a path segment. Invalid UTF-8 is replaced.
-fn percent_decode(segment: &str) -> String {
-    let mut bytes = Vec::with_capacity(segment.len());
-    let mut rest = segment.as_bytes();
-    while let [first, tail @ ..] = rest {
-        let escaped = (*first == b'%')
-            .then(|| tail.get(..2))
-            .flatten()
-            .and_then(|h| hex::decode_to_array::<_, 1>(h).ok());
-        match escaped {
-            Some(byte) => {
-                bytes.extend(byte);
-                rest = &tail[2..];
-            }
-            None => {
-                bytes.push(*first);
-                rest = tail;
-            }
-        }
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// Hides a secret that was sent in place of an ID. The prefixes are those of API tokens, sessions,
