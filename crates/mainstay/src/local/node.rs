@@ -7,8 +7,7 @@ use mainstay_cli::{
     exit::Outcome,
     output::{self, Show, card, note, or_dash, variant_name},
 };
-use mainstay_control::plan::clusters::urls::percent_encode;
-use mainstay_model::node::NodeRole;
+use mainstay_model::{node::NodeRole, text::percent_encode};
 use mainstay_rpc::{
     AgentClient,
     verbs::{StartNodeLocally, StopNodeLocally},

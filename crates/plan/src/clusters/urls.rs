@@ -3,6 +3,7 @@
 use mainstay_model::{
     cluster::{Cluster, ClusterSetup},
     extra_endpoint::ExtraEndpointProperties,
+    text::percent_encode,
 };
 use mainstay_rpc::verbs::EngineProperties;
 use serde_json::Value;
@@ -90,19 +91,6 @@ fn verified_form(form: &str, ca: Option<&str>) -> Option<UrlForm> {
         return Some(UrlForm(form.replace(CA_PLACEHOLDER, &percent_encode(&json))));
     }
     (!form.is_empty()).then(|| UrlForm(form.into()))
-}
-
-/// Percent-encodes a part of a URL.
-pub fn percent_encode(name: &str) -> String {
-    name.bytes()
-        .map(|b| {
-            if b.is_ascii_alphanumeric() || b"-._~".contains(&b) {
-                char::from(b).into()
-            } else {
-                format!("%{b:02X}")
-            }
-        })
-        .collect()
 }
 
 #[cfg(test)]

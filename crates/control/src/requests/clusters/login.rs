@@ -2,7 +2,7 @@
 
 use crate::{
     App,
-    plan::clusters::urls::{UrlForm, UrlForms, percent_encode},
+    plan::clusters::urls::{UrlForm, UrlForms},
     requests::clusters::impact,
     services::{
         clusters::{certificates, routes},
@@ -15,6 +15,7 @@ use mainstay_model::{
     cluster::{Cluster, SocketAddress},
     credentials::Credentials,
     db_user::DbAccount,
+    text::percent_encode,
 };
 use mainstay_rpc::verbs::EngineProperties;
 use mainstay_store as store;

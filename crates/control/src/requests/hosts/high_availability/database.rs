@@ -4,7 +4,6 @@
 use super::status;
 use crate::{
     App,
-    plan::clusters::urls::percent_encode,
     requests::restores::disaster::prepare,
     services::{
         clusters::topology,
@@ -15,7 +14,10 @@ use crate::{
         journal,
     },
 };
-use mainstay_model::{ClusterId, Error, ErrorCode, OptionalExtension, Result, Secret, fleet::Host};
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, OptionalExtension, Result, Secret, fleet::Host,
+    text::percent_encode,
+};
 use mainstay_store::{self as store, Store, StoreKind, lease};
 use std::{fmt::Display, path::Path};
 
