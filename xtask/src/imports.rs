@@ -26,6 +26,7 @@ const ROOMS: &[(&str, &[&str])] = &[
 
 /// Folders without an import cycle, in crates that have cycles elsewhere.
 const FOLDERS: &[(&str, &str)] = &[
+    ("cli", "args/"),
     ("cli", "commands/"),
     ("mainstay", "local/"),
     ("mainstay", "recovery/"),

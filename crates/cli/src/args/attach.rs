@@ -1,6 +1,6 @@
 //! `mainstay cluster attach`
 
-use super::cluster::{FirstSchedule, parse_assignment};
+use super::{schedule::FirstSchedule, values::parse_assignment};
 use clap::Args;
 use std::path::PathBuf;
 

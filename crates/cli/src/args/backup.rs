@@ -1,8 +1,10 @@
 //! `mainstay backup …`
 
-use super::{ClusterFilter, List, parse_names};
+use super::{
+    targets::ClusterFilter,
+    values::{List, parse_copy_retentions, parse_days, parse_names},
+};
 use clap::{Args, Subcommand};
-use mainstay_model::text;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -40,14 +42,10 @@ pub enum Verb {
     )]
     Verify(BackupSelector),
     /// Run a restore test: restore a backup to a temporary instance and check the data
-    #[command(name = "test", alias = "drill", after_help = "Example:\n  mainstay backup test bk_…")]
+    #[command(name = "test", after_help = "Example:\n  mainstay backup test bk_…")]
     Drill(BackupSelector),
     /// List the restore tests of a cluster, with result and duration
-    #[command(
-        name = "tests",
-        alias = "drills",
-        after_help = "Example:\n  mainstay backup tests shop"
-    )]
+    #[command(name = "tests", after_help = "Example:\n  mainstay backup tests shop")]
     Drills {
         /// Cluster name or ID
         cluster: String,
@@ -117,7 +115,7 @@ pub struct Create {
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub description: String,
     /// Days to keep the backup [default: 7]
-    #[arg(long, value_name = "DAYS", conflicts_with = "keep", allow_negative_numbers = true, value_parser = super::schedule::parse_days)]
+    #[arg(long, value_name = "DAYS", conflicts_with = "keep", allow_negative_numbers = true, value_parser = parse_days)]
     pub retention_days: Option<i64>,
     /// Keep the backup until it is deleted manually
     #[arg(long)]
@@ -136,29 +134,6 @@ pub struct Create {
     /// for how long
     #[arg(long)]
     pub stop_nodes: bool,
-}
-
-/// Parses a list of [`parse_copy_retention`] values. A space separates them only if it is not part
-/// of a value, such as `far=30 days`.
-pub fn parse_copy_retentions(text: &str) -> Result<List<(String, i64)>, String> {
-    let by_punctuation: Result<List<_>, _> =
-        text.split([',', ';', '\n']).map(str::trim).map(parse_copy_retention).collect();
-    let by_space = || {
-        text::split_list(text)
-            .map(parse_copy_retention)
-            .collect::<Result<List<_>, _>>()
-            .ok()
-            .filter(|rules| !rules.is_empty())
-    };
-    by_punctuation.or_else(|e| by_space().ok_or(e))
-}
-
-/// Parses `local=7`: a storage, and the number of days for which its copies are kept.
-pub fn parse_copy_retention(text: &str) -> Result<(String, i64), String> {
-    const EXPECTED: &str = "expected STORAGE=DAYS, such as local=7";
-    let (storage, days) =
-        text.split_once('=').filter(|(storage, _)| !storage.is_empty()).ok_or(EXPECTED)?;
-    Ok((storage.into(), super::schedule::parse_days(days).map_err(|_| EXPECTED)?))
 }
 
 /// Copy a backup to another storage
@@ -197,7 +172,7 @@ pub struct BackupSelector {
     /// Backup ID, or `latest` for the newest good backup of a cluster
     pub backup: String,
     /// Cluster whose newest good backup `latest` means
-    #[arg(long, alias = "cluster", value_name = "CLUSTER")]
+    #[arg(long, value_name = "CLUSTER")]
     pub from_cluster: Option<String>,
 }
 

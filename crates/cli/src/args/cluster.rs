@@ -1,12 +1,15 @@
 //! `mainstay cluster …`
 
-use super::{List, parse_names, schedule};
+use super::{
+    schedule::FirstSchedule,
+    targets::ClusterArgs,
+    values::{List, parse_assignment, parse_days, parse_names},
+};
 use clap::{
     ArgGroup, Args, Subcommand, ValueEnum,
     builder::{PossibleValuesParser, TypedValueParser},
 };
-use mainstay_model::{backup::ReadPreference, cluster::ClusterMode, schedule::TimeOfDay};
-use std::collections::BTreeSet;
+use mainstay_model::{backup::ReadPreference, cluster::ClusterMode};
 
 #[derive(Debug, Args)]
 pub struct Cluster {
@@ -162,13 +165,6 @@ Example:
     Repair(super::node::Repair),
 }
 
-#[derive(Debug, Args)]
-pub struct ClusterArgs {
-    /// Cluster name or ID
-    #[arg(value_name = "CLUSTER")]
-    pub name: String,
-}
-
 /// Open a database console on a node, as the cluster's user
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -241,7 +237,7 @@ pub struct Pitr {
     #[arg(long = "storage", value_name = "STORAGE", value_parser = parse_names)]
     pub storages: Vec<List>,
     /// Minimum recovery window in days, such as 14 or 2w [default: 7]
-    #[arg(long, value_name = "N", value_parser = schedule::parse_days)]
+    #[arg(long, value_name = "N", value_parser = parse_days)]
     pub keep_days: Option<i64>,
 }
 
@@ -376,20 +372,6 @@ pub struct Create {
     /// Accept these known vulnerabilities if no fixed build can be had; --yes does not
     #[arg(long, value_name = "IDS")]
     pub accept_vulnerabilities: Vec<String>,
-}
-
-#[derive(Debug, Args)]
-pub struct FirstSchedule {
-    /// Times of the daily backup, such as 01:30 or 1,13 [default: 03:00]
-    #[arg(long, value_name = "TIMES", value_parser = schedule::parse_times)]
-    pub backup_times: Option<BTreeSet<TimeOfDay>>,
-    /// Time zone of --backup-times, such as Europe/Berlin [default: the time zone of the Mainstay
-    /// server]
-    #[arg(long, value_name = "ZONE")]
-    pub backup_time_zone: Option<String>,
-    /// Storage for the scheduled backups only; may be repeated [default: the cluster's storages]
-    #[arg(long = "backup-storage", value_name = "STORAGE", value_parser = parse_names)]
-    pub backup_storages: Vec<List>,
 }
 
 /// Returns the help of `--engine`. It leaves out the engines that can only be attached.
@@ -601,16 +583,4 @@ pub struct Allow {
     /// Note for the new entries
     #[arg(long, default_value = "", hide_default_value = true)]
     pub note: String,
-}
-
-/// Parses `NAME=VALUE`.
-pub fn parse_assignment(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
-    let name = name.trim();
-    let value = value.trim();
-    if name.is_empty() {
-        Err("the name is missing before the =".into())
-    } else {
-        Ok((name.into(), value.into()))
-    }
 }

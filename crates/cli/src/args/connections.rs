@@ -1,6 +1,6 @@
 //! `mainstay cluster tls` and `mainstay cluster connections`
 
-use super::cluster::ClusterArgs;
+use super::targets::ClusterArgs;
 use clap::{Args, ValueEnum};
 
 /// Require TLS or allow plain text; without a mode, show the setting and the clients without TLS

@@ -54,7 +54,7 @@ mod tests {
         for (line, expected) in [
             ("cluster restart shop", Some(false)),
             ("cluster restart shop --allow-data-loss", Some(true)),
-            ("node reboot shop shop-1 --allow-data-loss", Some(true)),
+            ("node restart shop shop-1 --allow-data-loss", Some(true)),
             ("cluster restart shop --window sun --allow-data-loss", None),
             ("cluster upgrade shop --window sun --allow-data-loss", None),
             ("host drain db1 --allow-data-loss", None),

@@ -1,6 +1,6 @@
 //! `mainstay database …` and `mainstay db-user …`
 
-use super::node::ParentClusterArgs;
+use super::{targets::ParentClusterArgs, values::parse_duration};
 use clap::{
     ArgGroup, Args, Subcommand,
     builder::{PossibleValuesParser, TypedValueParser},
@@ -260,7 +260,7 @@ fn parse_statement_timeout(text: &str) -> Result<u32, String> {
 }
 
 fn parse_overlap_seconds(text: &str) -> Result<u32, String> {
-    u32::try_from(super::parse_duration(text)?.as_secs()).map_err(|e| e.to_string())
+    u32::try_from(parse_duration(text)?.as_secs()).map_err(|e| e.to_string())
 }
 
 const ACCESS_LEVELS: [&str; 5] = ["read-only", "consume", "read-write", "owner", "replication"];

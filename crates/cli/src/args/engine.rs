@@ -1,6 +1,6 @@
 //! `mainstay engine …`
 
-use super::{List, parse_names};
+use super::values::{List, parse_names};
 use clap::{Args, Subcommand, builder::PossibleValuesParser};
 use mainstay_builds::Mirror;
 use std::path::PathBuf;
@@ -133,7 +133,7 @@ pub struct BuildSourceArgs {
     #[arg(long = "engine-mirror", value_name = "URL", env = MIRROR, hide_env_values = true)]
     pub mirror: Option<Mirror>,
     /// JSON file with further builds of engines, such as fixes between releases of Mainstay
-    #[arg(long = "engine-catalogue", alias = "catalogue", value_name = "FILE", env = CATALOGUE)]
+    #[arg(long = "engine-catalogue", value_name = "FILE", env = CATALOGUE)]
     pub catalogue: Option<PathBuf>,
     /// JSON file that adds or changes the APT repositories of engines, or names mirrors of them
     #[arg(long = "engine-repositories", value_name = "FILE", env = REPOSITORIES)]

@@ -1,6 +1,6 @@
 //! `mainstay group …`
 
-use super::{List, parse_names};
+use super::values::{List, parse_copy_retentions, parse_days, parse_names};
 use clap::{ArgGroup, Args, Subcommand};
 
 #[derive(Debug, Args)]
@@ -100,7 +100,7 @@ pub struct Backup {
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub description: String,
     /// Days to keep the backups [default: 7]
-    #[arg(long, value_name = "DAYS", conflicts_with = "keep", allow_negative_numbers = true, value_parser = super::schedule::parse_days)]
+    #[arg(long, value_name = "DAYS", conflicts_with = "keep", allow_negative_numbers = true, value_parser = parse_days)]
     pub retention_days: Option<i64>,
     /// Keep the backups until they are deleted manually
     #[arg(long)]
@@ -110,7 +110,7 @@ pub struct Backup {
     #[arg(long = "storage", value_name = "STORAGE", value_parser = parse_names)]
     pub storages: Vec<List>,
     /// Shorter retention in days for the copies in one storage, such as local=7; may be repeated
-    #[arg(long = "copy-retention", value_name = "STORAGE=DAYS", value_parser = super::backup::parse_copy_retentions)]
+    #[arg(long = "copy-retention", value_name = "STORAGE=DAYS", value_parser = parse_copy_retentions)]
     pub copy_retention: Vec<List<(String, i64)>>,
 }
 

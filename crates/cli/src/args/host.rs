@@ -1,5 +1,6 @@
 //! `mainstay host …`, `mainstay agent …` and `mainstay coordination …`
 
+use super::values::{parse_assignment, parse_dir, parse_duration};
 use crate::output::Format;
 use clap::{Args, Subcommand};
 use std::{net::IpAddr, path::PathBuf};
@@ -79,7 +80,7 @@ Example:
         #[arg(long)]
         region: Option<String>,
         /// Label of the new host; may be repeated
-        #[arg(long = "label", value_name = "NAME=VALUE", value_parser = super::cluster::parse_assignment)]
+        #[arg(long = "label", value_name = "NAME=VALUE", value_parser = parse_assignment)]
         labels: Vec<(String, String)>,
     },
     /// Change the name, region, labels or SSH login of a host
@@ -95,7 +96,7 @@ Example:
         #[arg(long, group = "change")]
         region: Option<String>,
         /// Set a label, or remove it with NAME=; may be repeated
-        #[arg(long = "label", value_name = "NAME=VALUE", value_parser = super::cluster::parse_assignment, group = "change")]
+        #[arg(long = "label", value_name = "NAME=VALUE", value_parser = parse_assignment, group = "change")]
         labels: Vec<(String, String)>,
         /// Whether the host takes over API, dashboard and backups if the first host fails; needs
         /// `mainstay up --store-file`
@@ -185,7 +186,7 @@ pub struct Add {
     #[arg(long)]
     pub region: Option<String>,
     /// Label of the new host; may be repeated
-    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = super::cluster::parse_assignment)]
+    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = parse_assignment)]
     pub labels: Vec<(String, String)>,
     /// Do not install etcd, which failover between hosts needs
     #[arg(long)]
@@ -301,7 +302,7 @@ pub struct Run {
     #[arg(long, value_name = "USER")]
     pub engine_user: Option<String>,
     /// Additional directory with unpacked engine packages; may be repeated
-    #[arg(long = "engine-dir", value_name = "DIR", env = "MAINSTAY_ENGINE_DIRS", value_delimiter = ':', value_parser = super::parse_dir)]
+    #[arg(long = "engine-dir", value_name = "DIR", env = "MAINSTAY_ENGINE_DIRS", value_delimiter = ':', value_parser = parse_dir)]
     pub engine_dirs: Vec<PathBuf>,
     #[command(flatten)]
     pub source: super::engine::BuildSourceArgs,
@@ -354,7 +355,7 @@ fn parse_lease(text: &str) -> Result<f64, String> {
         .trim_end_matches('s')
         .trim_end()
         .parse()
-        .or_else(|_| super::parse_duration(text).map(|time| time.as_secs_f64()));
+        .or_else(|_| parse_duration(text).map(|time| time.as_secs_f64()));
     seconds
         .ok()
         .filter(|seconds: &f64| seconds.is_finite())

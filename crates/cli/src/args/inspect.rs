@@ -1,5 +1,6 @@
 //! The commands that inspect a cluster's sessions, queries, indexes, data and logs.
 
+use super::targets::NodeArgs;
 use clap::{ArgGroup, Args};
 
 /// Show sessions, prepared transactions, who blocks whom, top queries and the largest tables or
@@ -147,7 +148,7 @@ Examples:
   mainstay node logs shop shop-1 --all > shop-1.log")]
 pub struct Logs {
     #[command(flatten)]
-    pub target: super::node::NodeArgs,
+    pub target: NodeArgs,
     /// Number of latest entries to show, at most 5000
     #[arg(long, default_value_t = 200)]
     pub lines: u32,

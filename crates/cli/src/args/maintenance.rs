@@ -74,13 +74,13 @@ impl WindowWork {
 }
 
 impl Maintenance {
-    pub fn requested_change(&self) -> Option<SetMaintenanceWindow> {
+    pub fn to_request(&self) -> Option<SetMaintenanceWindow> {
         self.work.to_change(self.window.clone(), self.time_zone.clone())
     }
 }
 
 impl FirstWindow {
-    pub fn requested_change(self) -> Option<SetMaintenanceWindow> {
-        self.work.to_change(self.maintenance_window, self.maintenance_time_zone)
+    pub fn to_request(&self) -> Option<SetMaintenanceWindow> {
+        self.work.to_change(self.maintenance_window.clone(), self.maintenance_time_zone.clone())
     }
 }

@@ -42,23 +42,18 @@ pub(crate) mod shards;
 pub(crate) mod sign_in;
 pub(crate) mod sso;
 pub mod storage;
+pub(crate) mod targets;
 pub mod testing;
 pub(crate) mod token;
 pub(crate) mod upgrade;
+mod values;
+
+pub use values::non_empty_dirs;
 
 use crate::output::Format;
 use clap::{Args as _, CommandFactory, FromArgMatches, Parser, Subcommand};
-use mainstay_model::{amount, text};
 use std::{ffi::OsString, path::PathBuf, time::Duration};
-
-/// The items of one value of an option that takes a list.
-pub type List<T = String> = Vec<T>;
-
-/// Parses a list of at least one name, with any of the usual separators.
-pub fn parse_names(text: &str) -> Result<List, String> {
-    let names: List = text::split_list(text).map(String::from).collect();
-    if names.is_empty() { Err("the name is missing".into()) } else { Ok(names) }
-}
+use values::parse_duration;
 
 /// Managed database clusters on your own machines
 #[derive(Debug, Parser)]
@@ -269,24 +264,6 @@ impl Common {
     }
 }
 
-// The optional cluster that limits a list. A doc comment here would become the description of each
-// command.
-#[derive(Debug, clap::Args)]
-pub struct ClusterFilter {
-    /// Cluster name or ID [default: all clusters]
-    #[arg(value_name = "CLUSTER")]
-    of_cluster: Option<String>,
-    // Other tools take the cluster as a flag, so that form is accepted too.
-    #[arg(long = "cluster", value_name = "CLUSTER", conflicts_with = "of_cluster", hide = true)]
-    cluster_named: Option<String>,
-}
-
-impl ClusterFilter {
-    pub fn name(self) -> Option<String> {
-        self.of_cluster.or(self.cluster_named)
-    }
-}
-
 /// The nouns whose verbs talk to a server, and which therefore accept the common options. Add each
 /// new such variant of [`Command`] here, as it is spelled on the command line.
 const NOUNS: [&str; 33] = [
@@ -352,32 +329,6 @@ impl Args {
         }
         Ok(args)
     }
-}
-
-/// Parses one directory of a list like `PATH`. It may be empty, as when a script passes an unset
-/// variable.
-fn parse_dir(text: &str) -> Result<PathBuf, std::convert::Infallible> {
-    Ok(text.into())
-}
-
-/// Returns the directories that are not empty strings.
-pub fn non_empty_dirs(dirs: &[PathBuf]) -> Vec<PathBuf> {
-    dirs.iter().filter(|dir| !dir.as_os_str().is_empty()).cloned().collect()
-}
-
-/// Parses a duration with a unit, or a plain number of seconds, from one second to one year.
-fn parse_duration(text: &str) -> Result<Duration, String> {
-    const YEAR_MS: u64 = 31_536_000_000;
-    let with_unit = if text.bytes().all(|b| b.is_ascii_digit()) {
-        format!("{text}s")
-    } else {
-        text.to_string()
-    };
-    let milliseconds =
-        amount::parse_duration(&with_unit).filter(|ms| (1000..=YEAR_MS).contains(ms));
-    milliseconds.map(Duration::from_millis).ok_or_else(|| {
-        "expected seconds or a duration such as 90s, 15m or 2h, at most one year".into()
-    })
 }
 
 #[cfg(test)]
@@ -458,12 +409,7 @@ mod tests {
             Some(Format::Json)
         );
         assert!(read("cluster list --wait --no-wait").is_err());
-        for line in [
-            "backup list shop",
-            "backup list --cluster shop",
-            "restore list --cluster shop",
-            "alert list --cluster shop",
-        ] {
+        for line in ["backup list shop", "restore list shop", "alert list shop"] {
             let filter = match read(line).unwrap().command {
                 Command::Backup(backup::Backup { verb: backup::Verb::List { filter, .. } }) => {
                     filter
@@ -476,7 +422,7 @@ mod tests {
                 }) => filter,
                 other => panic!("{other:?}"),
             };
-            assert_eq!(filter.name().as_deref(), Some("shop"), "{line}");
+            assert_eq!(filter.cluster.as_deref(), Some("shop"), "{line}");
         }
         assert!(read("recover --from /a --key k -o json").is_ok());
         assert!(read("recover --from /a").is_err());
@@ -518,15 +464,5 @@ mod tests {
         );
         assert!(read("up --log-spool 31").is_err());
         assert!(read("up --copy-again-after 2d").is_err());
-    }
-
-    #[test]
-    fn durations() {
-        for (text, seconds) in [("90", 90), ("90s", 90), ("15m", 900), ("2h", 7200)] {
-            assert_eq!(parse_duration(text), Ok(Duration::from_secs(seconds)));
-        }
-        for bad in ["", "0", "-1", "2 years", "m", "99999999999999999999", "1.5"] {
-            assert!(parse_duration(bad).is_err(), "{bad}");
-        }
     }
 }

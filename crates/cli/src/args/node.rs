@@ -1,6 +1,9 @@
 //! `mainstay node …`
 
-use super::{List, parse_names};
+use super::{
+    targets::{ClusterArgs, NodeArgs, ParentClusterArgs},
+    values::{List, parse_names},
+};
 use clap::{Args, Subcommand};
 
 #[derive(Debug, Args)]
@@ -93,11 +96,7 @@ Examples:
         allow_data_loss: bool,
     },
     /// Restart a node
-    #[command(
-        name = "restart",
-        alias = "reboot",
-        after_help = "Example:\n  mainstay node restart shop shop-2"
-    )]
+    #[command(name = "restart", after_help = "Example:\n  mainstay node restart shop shop-2")]
     Reboot(NodeArgs),
     Logs(super::inspect::Logs),
     /// Show the CPU time, memory, disk space and connections of a node, now or over time
@@ -113,21 +112,6 @@ Examples:
         #[command(flatten)]
         period: super::inspect::Period,
     },
-}
-
-// The cluster whose nodes, databases or users a command is about.
-#[derive(Debug, Args)]
-pub struct ParentClusterArgs {
-    /// Cluster name or ID
-    pub cluster: String,
-}
-
-#[derive(Debug, Args)]
-pub struct NodeArgs {
-    /// Cluster name or ID
-    pub cluster: String,
-    /// Node name or ID
-    pub node: String,
 }
 
 #[derive(Debug, Args)]
@@ -154,5 +138,5 @@ Examples:
   mainstay cluster repair shop --yes")]
 pub struct Repair {
     #[command(flatten)]
-    pub cluster: super::cluster::ClusterArgs,
+    pub cluster: ClusterArgs,
 }

@@ -1,6 +1,9 @@
 //! `mainstay notifier …` and `mainstay alert …`
 
-use super::{ClusterFilter, List, parse_names};
+use super::{
+    targets::ClusterFilter,
+    values::{List, parse_names},
+};
 use clap::{Args, Subcommand, ValueEnum};
 use mainstay_model::threshold::Threshold;
 use std::path::PathBuf;

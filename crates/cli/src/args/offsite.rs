@@ -1,6 +1,9 @@
 //! `mainstay cluster start`, `cluster storages`, `storage use` and `storage retire`
 
-use super::{List, cluster::ClusterArgs, parse_names};
+use super::{
+    targets::ClusterArgs,
+    values::{List, parse_names},
+};
 use clap::Args;
 
 /// Start a stopped cluster, or one whose data is lost

@@ -1,5 +1,6 @@
 //! `mainstay member …` and `mainstay user …`
 
+use super::values::parse_days;
 use clap::{Args, Subcommand, builder::PossibleValuesParser};
 use mainstay_model::role::Role;
 
@@ -28,7 +29,7 @@ Example:
         #[arg(long, value_parser = role_parser())]
         role: String,
         /// Days until the link expires, such as 3 or 2w [default: 7]
-        #[arg(long, value_name = "DAYS", allow_negative_numbers = true, value_parser = super::schedule::parse_days)]
+        #[arg(long, value_name = "DAYS", allow_negative_numbers = true, value_parser = parse_days)]
         expires: Option<i64>,
     },
     /// List invitations that were not used yet

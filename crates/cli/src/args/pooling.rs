@@ -1,6 +1,6 @@
 //! `mainstay cluster pooling`
 
-use super::cluster::ClusterArgs;
+use super::targets::ClusterArgs;
 use clap::Args;
 
 /// Turn connection pooling of a PostgreSQL cluster on or off

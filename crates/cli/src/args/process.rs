@@ -1,5 +1,6 @@
 //! The commands that start and stop processes: `mainstay up`, `down`, `gateway` and `demo`.
 
+use super::values::{parse_dir, parse_duration};
 use clap::Args;
 use mainstay_model::amount;
 use std::{
@@ -114,7 +115,7 @@ pub struct Up {
     #[arg(long, value_name = "USER")]
     pub engine_user: Option<String>,
     /// Additional directory with unpacked engine packages; may be repeated
-    #[arg(long = "engine-dir", value_name = "DIR", env = "MAINSTAY_ENGINE_DIRS", value_delimiter = ':', value_parser = super::parse_dir)]
+    #[arg(long = "engine-dir", value_name = "DIR", env = "MAINSTAY_ENGINE_DIRS", value_delimiter = ':', value_parser = parse_dir)]
     pub engine_dirs: Vec<PathBuf>,
     #[command(flatten)]
     pub source: super::engine::BuildSourceArgs,
@@ -147,7 +148,7 @@ pub struct Up {
         env = "MAINSTAY_STORAGE_ROOTS",
         value_delimiter = ':'
     )]
-    #[arg(value_parser = super::parse_dir)]
+    #[arg(value_parser = parse_dir)]
     pub storage_roots: Vec<PathBuf>,
     /// Log filter, such as debug or info,mainstay_control=debug
     #[arg(long, value_name = "FILTER", default_value = "info")]
@@ -170,8 +171,7 @@ fn parse_spool_size(text: &str) -> Result<u64, String> {
 
 /// Parses a delay into seconds.
 fn parse_delay(text: &str) -> Result<u32, String> {
-    let seconds =
-        super::parse_duration(text).ok().and_then(|time| u32::try_from(time.as_secs()).ok());
+    let seconds = parse_duration(text).ok().and_then(|time| u32::try_from(time.as_secs()).ok());
     seconds
         .filter(|seconds| *seconds <= 86_400)
         .ok_or_else(|| "expected seconds or a duration such as 10m, at most one day".into())
@@ -232,7 +232,7 @@ pub struct Demo {
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
     /// Additional directory with unpacked engine packages; may be repeated
-    #[arg(long = "engine-dir", value_name = "DIR", env = "MAINSTAY_ENGINE_DIRS", value_delimiter = ':', value_parser = super::parse_dir)]
+    #[arg(long = "engine-dir", value_name = "DIR", env = "MAINSTAY_ENGINE_DIRS", value_delimiter = ':', value_parser = parse_dir)]
     pub engine_dirs: Vec<PathBuf>,
     /// Number of rows of sample data to write
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=10_000_000))]

@@ -1,6 +1,6 @@
 //! `mainstay recover`
 
-use super::storage::LocationArgs;
+use super::{storage::LocationArgs, values::parse_dir};
 use clap::{Args, ValueEnum};
 use std::{net::IpAddr, path::PathBuf};
 
@@ -73,7 +73,7 @@ pub struct Recover {
     #[arg(long)]
     pub control_plane: bool,
     /// Additional directory with unpacked engine packages; may be repeated
-    #[arg(long = "engine-dir", value_name = "DIR", env = "MAINSTAY_ENGINE_DIRS", value_delimiter = ':', value_parser = super::parse_dir)]
+    #[arg(long = "engine-dir", value_name = "DIR", env = "MAINSTAY_ENGINE_DIRS", value_delimiter = ':', value_parser = parse_dir)]
     pub engine_dirs: Vec<PathBuf>,
     #[command(flatten)]
     pub source: super::engine::BuildSourceArgs,

@@ -1,5 +1,6 @@
 //! `mainstay rehearsal …`
 
+use super::values::parse_days;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
@@ -71,8 +72,7 @@ fn parse_interval(text: &str) -> Result<Interval, String> {
         "weekly" => Ok(Some(7)),
         "monthly" => Ok(Some(30)),
         days => {
-            let days =
-                super::schedule::parse_days(days).ok().and_then(|days| u32::try_from(days).ok());
+            let days = parse_days(days).ok().and_then(|days| u32::try_from(days).ok());
             days.map(Some).ok_or_else(|| {
                 "expected daily, weekly, monthly, a number of days such as 14d, or off".into()
             })

@@ -60,9 +60,9 @@ pub struct SizeArgs {
 
 impl SizeArgs {
     /// Returns the size, or `None` if no option is given.
-    pub fn requested_size(self) -> Option<NodeSize> {
+    pub fn to_request(&self) -> Option<NodeSize> {
         Some(NodeSize {
-            plan: self.plan,
+            plan: self.plan.clone(),
             cpus: self.cpus,
             memory_bytes: self.memory,
             storage_bytes: self.disk,

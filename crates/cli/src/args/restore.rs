@@ -1,6 +1,6 @@
 //! `mainstay restore …`
 
-use super::ClusterFilter;
+use super::targets::ClusterFilter;
 use clap::{ArgGroup, Args, Subcommand};
 use std::path::PathBuf;
 

@@ -1,7 +1,11 @@
 //! `mainstay schedule …`
 
-use super::{ClusterFilter, List, parse_names};
+use super::{
+    targets::ClusterFilter,
+    values::{List, parse_copy_retentions, parse_days, parse_names},
+};
 use clap::{Args, Subcommand};
+use mainstay_api_types::SetSchedule;
 use mainstay_model::{
     amount,
     retention::Gfs,
@@ -46,7 +50,7 @@ Examples:
         #[command(flatten)]
         filter: ClusterFilter,
         /// Group name or ID
-        #[arg(long, value_name = "GROUP", conflicts_with_all = ["of_cluster", "cluster_named"])]
+        #[arg(long, value_name = "GROUP", conflicts_with = "cluster")]
         group: Option<String>,
     },
     /// Pause a schedule: no backups are made until it is resumed
@@ -112,7 +116,7 @@ pub struct Set {
     #[arg(long = "storage", value_name = "STORAGE", value_parser = parse_names)]
     pub storages: Vec<List>,
     /// Shorter retention in days for the copies in one storage, such as local=7; may be repeated
-    #[arg(long = "copy-retention", value_name = "STORAGE=DAYS", value_parser = super::backup::parse_copy_retentions)]
+    #[arg(long = "copy-retention", value_name = "STORAGE=DAYS", value_parser = parse_copy_retentions)]
     pub copy_retention: Vec<List<(String, i64)>>,
     /// Remove the --copy-retention rules, so that all copies are kept as long as the backup
     #[arg(long, conflicts_with = "copy_retention")]
@@ -126,6 +130,31 @@ pub struct Set {
     /// Keep the nodes running during backups
     #[arg(long, conflicts_with = "stop_nodes")]
     pub no_stop_nodes: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct FirstSchedule {
+    /// Times of the daily backup, such as 01:30 or 1,13 [default: 03:00]
+    #[arg(long, value_name = "TIMES", value_parser = parse_times)]
+    pub backup_times: Option<BTreeSet<TimeOfDay>>,
+    /// Time zone of --backup-times, such as Europe/Berlin [default: the time zone of the Mainstay
+    /// server]
+    #[arg(long, value_name = "ZONE")]
+    pub backup_time_zone: Option<String>,
+    /// Storage for the scheduled backups only; may be repeated [default: the cluster's storages]
+    #[arg(long = "backup-storage", value_name = "STORAGE", value_parser = parse_names)]
+    pub backup_storages: Vec<List>,
+}
+
+impl FirstSchedule {
+    /// Returns `None` if no option is given.
+    pub fn to_request(&self) -> Option<SetSchedule> {
+        let times = self.backup_times.as_ref().map(|times| times.iter().copied().collect());
+        let time_zone = self.backup_time_zone.clone();
+        let storages = (!self.backup_storages.is_empty()).then(|| self.backup_storages.concat());
+        let is_given = times.is_some() || time_zone.is_some() || storages.is_some();
+        is_given.then(|| SetSchedule { times, time_zone, storages, ..SetSchedule::default() })
+    }
 }
 
 /// The retention rules. A backup is kept as long as any rule keeps it. A rule that is not given
@@ -172,21 +201,6 @@ fn parse_days_rule(text: &str) -> Result<Rule<i64>, String> {
     parse_rule(text, parse_days)
 }
 
-/// Parses a whole number of days, such as `30`, `30 days` or `2w`.
-pub fn parse_days(text: &str) -> Result<i64, String> {
-    const DAY_MS: u64 = 86_400_000;
-    let days_from_duration = || {
-        amount::parse_duration(text)
-            .filter(|ms| *ms > 0 && ms.is_multiple_of(DAY_MS))
-            .map(|ms| (ms / DAY_MS) as i64)
-    };
-    text.trim()
-        .parse()
-        .ok()
-        .or_else(days_from_duration)
-        .ok_or_else(|| "expected a number of days, such as 30 or 2w".into())
-}
-
 fn parse_size_rule(text: &str) -> Result<Rule<u64>, String> {
     parse_rule(text, |text| {
         amount::parse_size(text).ok_or_else(|| "expected a size such as 200GB, or \"none\"".into())
@@ -227,7 +241,7 @@ fn parse_weekdays(text: &str) -> Result<BTreeSet<Weekday>, String> {
     timing::parse_days(text).map_err(|e| e.message)
 }
 
-pub fn parse_times(text: &str) -> Result<BTreeSet<TimeOfDay>, String> {
+fn parse_times(text: &str) -> Result<BTreeSet<TimeOfDay>, String> {
     timing::parse_times(text).map_err(|e| e.message)
 }
 
@@ -254,24 +268,6 @@ mod tests {
         }
         assert!(parse_count_rule::<u32>("-1").is_err());
         assert!(parse_size_rule("much").is_err());
-    }
-
-    #[test]
-    fn how_long_copies_stay_as_it_is_typed() {
-        use crate::args::backup::{parse_copy_retention, parse_copy_retentions};
-        assert_eq!(parse_copy_retention("local=7"), Ok(("local".into(), 7)));
-        for bad in ["", "local", "=7", "local=", "local=week", "7"] {
-            assert!(parse_copy_retention(bad).is_err(), "{bad}");
-            assert!(parse_copy_retentions(bad).is_err(), "{bad}");
-        }
-        for both in ["local=7,far=30", "local=7; far=30 days", "local=7 far=30", "local=1w\nfar=30"]
-        {
-            assert_eq!(
-                parse_copy_retentions(both),
-                Ok(vec![("local".into(), 7), ("far".into(), 30)]),
-                "{both}"
-            );
-        }
     }
 
     #[test]

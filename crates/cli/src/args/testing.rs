@@ -1,6 +1,7 @@
 //! Hidden flags with which tests take timing and background work out of their results.
 //! CONTRIBUTING.md describes them.
 
+use super::values::parse_duration;
 use clap::{Args, ValueEnum};
 use mainstay_model::leader::DEFAULT_LEASE_MS;
 use std::{path::PathBuf, time::Duration};
@@ -11,7 +12,7 @@ pub struct TestFlags {
     #[arg(long, hide = true, value_parser = clap::value_parser!(u64).range(DEFAULT_LEASE_MS..=60_000))]
     pub lease_ms: Option<u64>,
     /// How long a machine may take to appear at its provider, to boot, and to answer as a host
-    #[arg(long, hide = true, value_name = "TIME", value_parser = super::parse_duration)]
+    #[arg(long, hide = true, value_name = "TIME", value_parser = parse_duration)]
     pub machine_timeout: Option<Duration>,
     /// Directory whose files name the steps at which operations pause
     #[arg(long, hide = true, value_name = "DIR")]
@@ -29,14 +30,14 @@ pub struct TestFlags {
     #[arg(long, hide = true, value_enum, default_value_t = Priority::Low)]
     pub backup_priority: Priority,
     /// How often this host stores its top queries
-    #[arg(long, hide = true, value_name = "TIME", value_parser = super::parse_duration)]
+    #[arg(long, hide = true, value_name = "TIME", value_parser = parse_duration)]
     pub query_interval: Option<Duration>,
 }
 
 fn parse_task_period(text: &str) -> Result<(String, Duration), String> {
     let parsed = text
         .split_once('=')
-        .and_then(|(name, time)| Some((name.to_string(), super::parse_duration(time).ok()?)));
+        .and_then(|(name, time)| Some((name.to_string(), parse_duration(time).ok()?)));
     parsed
         .filter(|(_, period)| !period.is_zero())
         .ok_or_else(|| "expected a task and a duration, such as archive_wal=3s".into())

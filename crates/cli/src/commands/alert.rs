@@ -10,7 +10,9 @@ use mainstay_api_types::{Alert, PatchThresholds, Threshold, routes};
 
 pub(crate) async fn run(session: &Session, verb: AlertVerb) -> Outcome {
     match verb {
-        AlertVerb::List { filter, state } => list(session, filter.name().as_deref(), state).await?,
+        AlertVerb::List { filter, state } => {
+            list(session, filter.cluster.as_deref(), state).await?
+        }
         AlertVerb::Show(args) => {
             show(session, session.get(routes::show_alert(&args.alert)).await?)?
         }

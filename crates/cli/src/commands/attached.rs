@@ -1,6 +1,5 @@
 //! `mainstay cluster attach` and `mainstay restore steps`
 
-use super::cluster::first_schedule;
 use crate::{
     args::attach::Attach,
     exit::{Exit, Outcome},
@@ -20,7 +19,7 @@ pub(crate) async fn attach(session: &Session, args: Attach) -> Outcome {
         user: args.username,
         password: input::read_secret(args.password_file.as_deref())?
             .map(|password| password.reveal().into()),
-        schedule: first_schedule(args.schedule),
+        schedule: args.schedule.to_request(),
     };
     let Some(result) = session.perform_for_result(routes::attach_cluster(&body)).await? else {
         return Ok(Exit::Done);

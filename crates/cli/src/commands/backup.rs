@@ -25,7 +25,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Create(args) => create(session, args).await,
         Verb::List { filter, status, kind } => {
-            list(session, filter.name(), &[("status", status), ("kind", kind)]).await
+            list(session, filter.cluster, &[("status", status), ("kind", kind)]).await
         }
         Verb::Show(args) => show(session, &resolve(session, args).await?).await,
         Verb::Verify(args) => {

@@ -1,10 +1,8 @@
 //! `mainstay cluster …`
 
 use super::{
-    access, assertions,
-    cluster::{first_schedule, get},
-    connect, coordination, extensions, node, pitr, recycle_bin, settings, shards, test_copies,
-    upgrade,
+    access, assertions, cluster::get, connect, coordination, extensions, node, pitr, recycle_bin,
+    settings, shards, test_copies, upgrade,
 };
 use crate::{
     args::cluster::{Create, Delete, ExtraEndpoint, Switch, SwitchArgs, Verb},
@@ -205,8 +203,8 @@ async fn create(session: &Session, mut args: Create) -> Outcome {
             .map(|cidr| AllowListEntry { cidr, note: String::new() })
             .collect(),
         require_tls: (args.require_tls || args.no_require_tls).then_some(args.require_tls),
-        maintenance_window: args.maintenance.requested_change(),
-        schedule: first_schedule(args.schedule),
+        maintenance_window: args.maintenance.to_request(),
+        schedule: args.schedule.to_request(),
         storages: (!args.storages.is_empty()).then(|| args.storages.concat()),
         point_in_time: (args.pitr || args.no_pitr)
             .then(|| SetPointInTime { on: args.pitr, ..SetPointInTime::default() }),

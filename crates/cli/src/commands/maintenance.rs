@@ -26,7 +26,7 @@ struct Overview {
 }
 
 pub(crate) async fn run(session: &Session, args: Maintenance) -> Outcome {
-    let cluster = match args.requested_change() {
+    let cluster = match args.to_request() {
         None => session.get(routes::show_cluster(&args.cluster)).await?,
         Some(change) => {
             let request = routes::set_maintenance_window(&args.cluster, &change);
@@ -48,7 +48,7 @@ pub(crate) async fn run(session: &Session, args: Maintenance) -> Outcome {
         pending_updates,
         end_of_life,
     })?;
-    if args.requested_change().is_some()
+    if args.to_request().is_some()
         && begins.is_some_and(|begins| begins <= Time::from(jiff::Timestamp::now()))
     {
         note(

@@ -1,7 +1,7 @@
 //! `mainstay node metrics --range`: a node's usage over time.
 
 use crate::{
-    args::node::NodeArgs,
+    args::targets::NodeArgs,
     exit::Outcome,
     output::{Show, bytes, grid, local_time, or_dash, seconds},
     session::Session,

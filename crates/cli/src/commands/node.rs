@@ -2,7 +2,7 @@
 
 use super::{cluster, host, metrics, provider};
 use crate::{
-    args::node::{NodeArgs, Verb},
+    args::{node::Verb, targets::NodeArgs},
     exit::{Exit, Failure, Outcome},
     output::{
         Row, Show, bytes, card, grid, local_time, note, or_dash, seconds, variant_name, yes_no,
@@ -26,7 +26,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
             add(
                 session,
                 &parent.cluster,
-                AddNode { host, shard, size: size.requested_size(), machine },
+                AddNode { host, shard, size: size.to_request(), machine },
             )
             .await?;
         }

@@ -1,7 +1,7 @@
 //! `mainstay node logs`
 
 use crate::{
-    args::{inspect::Logs as Args, node::NodeArgs},
+    args::{inspect::Logs as Args, targets::NodeArgs},
     exit::{Exit, Outcome},
     input,
     output::{Format, Show, clean, clean_json, note, write, write_raw},

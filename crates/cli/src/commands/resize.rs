@@ -10,7 +10,7 @@ use crate::{
 use mainstay_api_types::{NodeSize, PlanMaintenance, SizePlan, routes};
 
 pub(crate) async fn resize(session: &Session, args: Resize) -> Outcome {
-    match (args.size.requested_size(), args.timing.cancel) {
+    match (args.size.to_request(), args.timing.cancel) {
         (None, false) => {
             Err(Failure::usage("choose a size with --plan, or with --cpus, --memory and --disk"))
         }

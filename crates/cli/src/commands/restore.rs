@@ -29,7 +29,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
             .await?
         }
         Verb::List { filter } => {
-            let cluster = filter.name();
+            let cluster = filter.cluster;
             let query: Vec<(&str, &str)> =
                 cluster.iter().map(|name| ("cluster", name.as_str())).collect();
             session.show(&session.list(routes::list_restores().with_query(&query)).await?)?;

@@ -29,7 +29,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
             note_other_schedules(session, &args, &schedule).await?;
         }
         Verb::List { filter, group } => {
-            let cluster = filter.name();
+            let cluster = filter.cluster;
             let request = if cluster.is_none() && group.is_none() {
                 routes::list_schedules()
             } else {
