@@ -107,9 +107,6 @@ const VERBS: &[&str] = &[
     "backup verify bk",
     "backup test bk",
     "backup tests abc",
-    // Under their old names too.
-    "backup drill bk",
-    "backup drills abc",
     "backup download bk --file /tmp/mainstay-cli-nowhere/x",
     "backup delete bk --yes",
     "backup undelete bk",

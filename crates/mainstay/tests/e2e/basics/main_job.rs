@@ -64,7 +64,7 @@ fn postgres() {
     m.cli(&["restore", "extract", &id, "--table", "t", "--file", file.to_str().unwrap()]);
     assert_eq!(std::fs::read_to_string(&file).unwrap().lines().count(), 20001);
 
-    let drilled = m.cli(&["backup", "drill", &id]);
+    let drilled = m.cli(&["backup", "test", &id]);
     assert_eq!(drilled["proof"], "drilled", "{drilled}");
     let show = m.cli(&["cluster", "show", "pg-one"]);
     assert!(

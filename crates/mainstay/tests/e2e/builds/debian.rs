@@ -279,7 +279,7 @@ fn a_cluster_leaves_its_vulnerable_build_of_conda_forge() {
     m.psql("shop", "create table t (s text primary key); insert into t select chr(i) || 'x' from generate_series(32, 55000) i");
     m.cli(&words("cluster extensions shop --create amcheck"));
     let backup = m.cli(&words("backup create shop"));
-    assert_eq!(m.cli(&["backup", "drill", backup["id"].as_str().unwrap()])["proof"], "drilled");
+    assert_eq!(m.cli(&["backup", "test", backup["id"].as_str().unwrap()])["proof"], "drilled");
     let advice = "mainstay cluster upgrade shop --to 17";
     assert!(saw(vulnerability(&m)).unwrap().to_string().contains(advice));
     assert!(saw(m.cli(&words("cluster show shop")))["notes"].to_string().contains(advice));

@@ -118,7 +118,7 @@ fn a_faulty_extension_is_closed_until_it_is_allowed() {
     m.cli(&words("cluster extensions shop --create vector"));
     let backup = m.cli(&words("backup create shop"));
     let backup = backup["id"].as_str().unwrap();
-    assert_eq!(m.cli(&["backup", "drill", backup])["proof"], "drilled");
+    assert_eq!(m.cli(&["backup", "test", backup])["proof"], "drilled");
     let extract = format!("restore extract {backup} --database shop --as earlier --to shop --yes");
     m.cli(&words(&extract));
     let earlier = in_database(&m, "earlier");
@@ -233,7 +233,7 @@ fn timescaledb_reaches_its_fixed_version_by_a_migration() {
     assert_eq!(query(&reader, "select count(*), sum(v) from m"), "30|465");
     query(&owner, "select drop_chunks('m', now() - interval '14 days')");
     let backup = m.cli(&words("backup create new"));
-    assert_eq!(m.cli(&["backup", "drill", backup["id"].as_str().unwrap()])["proof"], "drilled");
+    assert_eq!(m.cli(&["backup", "test", backup["id"].as_str().unwrap()])["proof"], "drilled");
 }
 
 /// Returns the directory of the only build.

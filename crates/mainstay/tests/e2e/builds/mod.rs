@@ -253,7 +253,7 @@ fn postgres_keeps_its_build_until_it_is_upgraded() {
         "500000|[1,2]"
     );
     let backup = m.cli(&words("backup create shop"));
-    assert_eq!(m.cli(&["backup", "drill", backup["id"].as_str().unwrap()])["proof"], "drilled");
+    assert_eq!(m.cli(&["backup", "test", backup["id"].as_str().unwrap()])["proof"], "drilled");
     m.cli(&accepting("cluster create plain --engine postgres --version 18.6+f801a7a6da25"));
     assert_refused(
         m.try_cli(&["restore", "run", backup["id"].as_str().unwrap(), "--to", "plain", "--yes"]),
@@ -352,7 +352,7 @@ fn survives_restore(m: &Mainstay, cluster: &str) {
     if backup["engine"] != "rabbitmq" {
         Client::for_cluster(m, "copy").assert_contains(&written);
     }
-    assert_eq!(m.cli(&["backup", "drill", backup["id"].as_str().unwrap()])["proof"], "drilled");
+    assert_eq!(m.cli(&["backup", "test", backup["id"].as_str().unwrap()])["proof"], "drilled");
     m.cli(&["engine", "verify"]);
 }
 
@@ -500,7 +500,7 @@ fn hosts_without_internet_get_the_build_from_the_first() {
     m.cli(&words("node promote shop shop-3 --yes"));
     assert_eq!(m.psql("shop", "select count(*) from t"), "100");
     assert_eq!(
-        m.cli(&["backup", "drill", m.cli(&words("backup create shop"))["id"].as_str().unwrap()])["proof"],
+        m.cli(&["backup", "test", m.cli(&words("backup create shop"))["id"].as_str().unwrap()])["proof"],
         "drilled"
     );
     assert_eq!(m.cli(&words("engine verify")).as_array().unwrap().len(), 3);

@@ -170,7 +170,7 @@ fn each_does_its_job_for_the_owner() {
     let log = m.try_cli(&["node", "logs", "shop", "shop-1"]);
     assert!(log.out.contains("public.audited"), "{log:?}");
     let backup = cli(&m, "backup create shop");
-    let tested = cli(&m, &format!("backup drill {}", backup["id"].as_str().unwrap()));
+    let tested = cli(&m, &format!("backup test {}", backup["id"].as_str().unwrap()));
     assert_eq!(tested["proof"], "drilled", "{tested}");
 }
 
@@ -310,7 +310,7 @@ fn a_copy_runs_no_job_and_contacts_no_server() {
 
     let backup = cli(&m, "backup create shop");
     let backup = backup["id"].as_str().unwrap();
-    cli(&m, &format!("backup drill {backup}"));
+    cli(&m, &format!("backup test {backup}"));
     cli(&m, "cluster create staging --engine postgres --version 17");
     let copies = [
         ("rescued", format!("restore run {backup} --new rescued --yes")),

@@ -89,7 +89,7 @@ fn assert_same(found: &Credentials, wanted: &Credentials) {
 
 /// A restore test runs `pg_amcheck` on a copy of the cluster's files.
 fn assert_amcheck_passes(m: &Mainstay) {
-    let tested = m.cli(&["backup", "drill", id(&m.cli(&["backup", "create", "shop"]))]);
+    let tested = m.cli(&["backup", "test", id(&m.cli(&["backup", "create", "shop"]))]);
     assert!(
         tested["checks"]
             .as_array()

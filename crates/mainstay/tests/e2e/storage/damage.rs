@@ -48,7 +48,7 @@ fn damaged_bytes_fail_the_backup_and_its_restore() {
     // The next backup stores what was lost again, and is good.
     let next = m.cli(&["backup", "create", "pg-one"]);
     assert_eq!(next["status"], "completed", "{next}");
-    m.cli(&["backup", "drill", next["id"].as_str().unwrap()]);
+    m.cli(&["backup", "test", next["id"].as_str().unwrap()]);
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn a_source_that_dies_half_way_fails_the_backup() {
     let backups = m.cli(&["backup", "list", "pg-one"]);
     if output.code == 0 {
         // The capture was over before the engine died: then it must be whole.
-        m.cli(&["backup", "drill", backups[0]["id"].as_str().unwrap()]);
+        m.cli(&["backup", "test", backups[0]["id"].as_str().unwrap()]);
     } else {
         assert_eq!(output.code, 1, "{}", output.err);
         assert_eq!(backups[0]["status"], "failed", "{backups}");

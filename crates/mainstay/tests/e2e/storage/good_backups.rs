@@ -250,7 +250,7 @@ fn a_restore_test_passes_whatever_settings_the_owner_keeps() {
     ));
     assert_eq!(expired.code, 0, "{}", expired.err);
     let backup = id(&m.cli(&["backup", "create", "books"]));
-    let tested = m.cli(&["backup", "drill", &backup]);
+    let tested = m.cli(&["backup", "test", &backup]);
     assert_eq!(
         (&tested["status"], &tested["proof"]),
         (&"completed".into(), &"drilled".into()),
@@ -274,7 +274,7 @@ fn a_restore_test_passes_whatever_settings_the_owner_keeps() {
         "--expect",
         "not empty",
     ]);
-    let open: CommandOutput = m.try_cli(&["backup", "drill", &backup]);
+    let open: CommandOutput = m.try_cli(&["backup", "test", &backup]);
     assert!(open.code == 1, "{} {}", open.code, open.err);
     assert!(
         open.err.contains("was not checked: no damage was found"),
@@ -288,7 +288,7 @@ fn a_restore_test_passes_whatever_settings_the_owner_keeps() {
         (&"completed".into(), &"drilled".into()),
         "{shown}"
     );
-    let history = m.cli(&["backup", "drills", "books"]);
+    let history = m.cli(&["backup", "tests", "books"]);
     assert_eq!(
         (&history[0]["result"], &history[1]["result"]),
         (&"not_done".into(), &"passed".into()),

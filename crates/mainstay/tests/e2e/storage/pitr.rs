@@ -478,7 +478,7 @@ pub fn check_incremental_bases(m: &Mainstay, flags: &[String], reuses_base: bool
     }
     assert_eq!(m.psql("shop-second", sum), bulk, "of the newer base and what was replayed on it");
     let newer = newer["id"].as_str().unwrap();
-    m.cli(&["backup", "drill", newer]);
+    m.cli(&["backup", "test", newer]);
     m.cli(&["restore", "run", newer, "--until", &format_micros(third), "--to", "shop", "--yes"]);
     holds_exactly(m, "shop", &written, third);
     assert_eq!(m.psql("shop", "select count(*) from bulk"), "60000");

@@ -75,7 +75,7 @@ fn what_is_asserted_is_proven_and_a_failure_has_consequences() {
     assert!(bad.code == 2, "{} {}", bad.code, bad.err);
     assert!(bad.err.contains("expect"), "{} {}", bad.code, bad.err);
 
-    let drilled = m.cli(&["backup", "drill", &id]);
+    let drilled = m.cli(&["backup", "test", &id]);
     assert_eq!(drilled["proof"], "drilled", "{drilled}");
     for name in ["assertion:orders", "amcheck", "log", "table_counts", "file_list"] {
         assert_eq!(check(&drilled, name)["ok"], true, "{name}: {drilled}");
@@ -95,7 +95,7 @@ fn what_is_asserted_is_proven_and_a_failure_has_consequences() {
         "--expect",
         "at least 3001",
     ]);
-    let failed = m.try_cli(&["backup", "drill", &id]);
+    let failed = m.try_cli(&["backup", "test", &id]);
     assert!(failed.code == 8, "{} {}", failed.code, failed.err);
     assert!(failed.err.contains("at least 3001"), "{} {}", failed.code, failed.err);
     let shown = m.cli(&["backup", "show", &id]);
@@ -104,7 +104,7 @@ fn what_is_asserted_is_proven_and_a_failure_has_consequences() {
         (Some("failed"), Some(false)),
         "{shown}"
     );
-    let history = m.cli(&["backup", "drills", "pg-one"]);
+    let history = m.cli(&["backup", "tests", "pg-one"]);
     assert_eq!(
         (history[0]["result"].as_str(), history[1]["result"].as_str()),
         (Some("failed"), Some("passed")),
@@ -125,5 +125,5 @@ fn what_is_asserted_is_proven_and_a_failure_has_consequences() {
 
     // The assertion was wrong: mended, the same backup passes.
     m.cli(&["cluster", "assertions", "pg-one", "--remove", "orders"]);
-    assert_eq!(m.cli(&["backup", "drill", &id])["proof"], "drilled");
+    assert_eq!(m.cli(&["backup", "test", &id])["proof"], "drilled");
 }

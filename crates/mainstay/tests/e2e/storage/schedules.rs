@@ -79,7 +79,7 @@ fn set_looked_at_and_removed() {
     assert_eq!(m.cli(&["schedule", "list"]).as_array().map(Vec::len), Some(1));
     assert_eq!(m.try_cli(&["schedule", "show", id]).code, 3);
     assert_eq!(m.try_cli(&["schedule", "set", "kv-one", "--time-zone", "Mars/Olympus"]).code, 2);
-    assert_eq!(m.cli(&["backup", "drills", "kv-one"]), json!([]));
+    assert_eq!(m.cli(&["backup", "tests", "kv-one"]), json!([]));
 }
 
 #[test]

@@ -133,7 +133,7 @@ fn with_another_storage(m: &Mainstay) {
 fn as_every_backup(m: &Mainstay) {
     let made = m.cli(&["backup", "create", "shop", "--storage", "quick", "--retention-days", "3"]);
     let id = made["id"].as_str().unwrap();
-    let drilled = m.cli(&["backup", "drill", id]);
+    let drilled = m.cli(&["backup", "test", id]);
     assert_eq!(drilled["proof"], "drilled", "{drilled}");
     let copied = m.cli(&["backup", "copy", id, "--storage", "local"]);
     assert_eq!(copied["status"], "completed", "{copied}");
@@ -167,5 +167,5 @@ fn redis_family(m: &Mainstay) {
     m.redis("memo", &["flushall"]);
     m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--to", "memo", "--yes"]);
     assert_eq!(m.redis("memo", &["dbsize"]), "50");
-    m.cli(&["backup", "drill", backup["id"].as_str().unwrap()]);
+    m.cli(&["backup", "test", backup["id"].as_str().unwrap()]);
 }

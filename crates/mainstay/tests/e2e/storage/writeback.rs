@@ -131,7 +131,7 @@ fn a_backup_fails_if_the_name_of_its_snapshot_does_not_reach_the_disk() {
     assert!(failing.has_failed());
     drop(failing);
     let next = m.cli(&["backup", "create", "shop"]);
-    m.cli(&["backup", "drill", next["id"].as_str().unwrap()]);
+    m.cli(&["backup", "test", next["id"].as_str().unwrap()]);
 }
 
 #[test]
