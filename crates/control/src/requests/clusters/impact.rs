@@ -4,14 +4,13 @@
 
 use crate::{
     App,
-    requests::nodes,
     services::{clusters::topology::Topology, monitoring::probe},
 };
 use mainstay_model::{
     ClusterId, NodeId, Result, backup::BackupStatus, cluster::Cluster, group::Group,
     route::RouteStatus,
 };
-use mainstay_rpc::verbs::ListRouteStatuses;
+use mainstay_rpc::verbs::{GetNodeUsage, ListRouteStatuses};
 use mainstay_store as store;
 
 /// A sentence for each group that cannot be backed up after this member is deleted.
@@ -65,7 +64,7 @@ pub async fn count_endpoint_sessions(
 /// How many bytes are copied to build this many replicas.
 pub async fn seed_bytes(app: &App, topology: &Topology, nodes: usize) -> Option<u64> {
     let primary = topology.primary().ok()?;
-    let usage = nodes::usage(app, &topology.cluster, primary.id.as_str()).await.ok()?;
+    let usage = app.agent.call(&GetNodeUsage { node: primary.id.clone() }).await.ok()?;
     Some(usage.data_bytes * nodes as u64)
 }
 
