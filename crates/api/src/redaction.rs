@@ -14,7 +14,6 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures::TryStreamExt;
-use mainstay_api_types as dto;
 use mainstay_control::{Actor, requests::operation_view::redact_error};
 use mainstay_model::{Error, ErrorCode, ErrorKind, Role, sensitive};
 
@@ -130,32 +129,5 @@ pub fn redact_refusal(actor: Option<&Actor>, response: Response) -> Response {
         response
     } else {
         Fault(redact_error(error, "the audit log").with_internal_detail(error)).into_response()
-    }
-}
-
-/// Removes the reasons, notes, warnings and alerts of a cluster for a limited token. Other callers
-/// get the cluster unchanged.
-pub fn redact_cluster(actor: &Actor, mut cluster: dto::Cluster) -> dto::Cluster {
-    if actor.copy_scope.is_none() {
-        return cluster;
-    }
-    cluster.allow_list.iter_mut().for_each(|entry| entry.note.clear());
-    for node in &mut cluster.nodes {
-        (node.status_reason, node.status_reason_actions, node.status_reason_times) =
-            Default::default();
-    }
-    dto::Cluster {
-        status_reason: None,
-        status_reason_actions: vec![],
-        status_reason_times: vec![],
-        status_alert_kinds: vec![],
-        last_maintenance: None,
-        host_failover: None,
-        warnings: vec![],
-        warning_messages: vec![],
-        notes: vec![],
-        note_messages: vec![],
-        alerts: vec![],
-        ..cluster
     }
 }

@@ -3,10 +3,8 @@
 //! A message becomes three fields: its text `x`, the commands that it suggests in `x_actions`, and
 //! the times that it mentions in `x_times`.
 
-mod cluster;
 mod message;
 
-pub use cluster::*;
 use mainstay_api_types as dto;
 use mainstay_control::{
     plan::{

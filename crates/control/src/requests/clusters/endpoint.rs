@@ -2,13 +2,16 @@
 //! endpoint is elsewhere.
 
 use crate::{
-    Actor, App,
-    ops::clusters::move_endpoint,
-    requests::{clusters::protection, submit::submit},
+    App,
+    ops::clusters::move_endpoint::{MoveEndpoint, State},
+    requests::{
+        call::{Call, Plan, Preview},
+        clusters::protection,
+    },
     services::clusters::{gateways, require_managed, require_not_deleted},
 };
 use mainstay_model::{
-    ActionKind, Error, ErrorCode, OperationId, Result,
+    ActionKind, Error, ErrorCode, Result,
     cluster::{Cluster, DesiredState},
 };
 use std::net::IpAddr;
@@ -24,13 +27,16 @@ pub fn has_current_endpoint_address(app: &App, cluster: &Cluster) -> bool {
     app.options.endpoint_address.map_or_else(|| host.is_loopback(), |wanted| wanted == host)
 }
 
-pub async fn move_endpoint(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
-    require_movable_endpoint(app, cluster)?;
-    let requires_tls = protection::move_requires_tls(app, cluster);
+pub async fn move_endpoint(call: Call, id: String) -> Result<Plan> {
+    let cluster = call.unchanged_cluster(&id).await?;
+    require_movable_endpoint(&call.app, &cluster)?;
+    let requires_tls = protection::move_requires_tls(&call.app, &cluster);
     if requires_tls {
-        gateways::require_tls_support(app, &cluster.id).await?;
+        gateways::require_tls_support(&call.app, &cluster.id).await?;
     }
-    let state = move_endpoint::State {
+    let effect = "the address of the endpoint will change and open connections will be closed";
+    let preview = Preview::in_cluster::<MoveEndpoint>(&cluster, effect);
+    let state = State {
         cluster: cluster.id.clone(),
         placing: Default::default(),
         before: None,
@@ -39,12 +45,13 @@ pub async fn move_endpoint(app: &App, by: &Actor, cluster: &Cluster) -> Result<O
         extra_port_before: None,
         requires_tls,
     };
-    submit::<move_endpoint::MoveEndpoint>(app, by, cluster, &state).await
+    let plan = Plan::submit::<MoveEndpoint>(call, cluster, state, preview);
+    Ok(plan.warn_in_header(requires_tls.then_some("clients must use TLS at the new address")))
 }
 
 /// Fails if the endpoint is at the right address already, if the nodes have endpoints of their own
 /// and are running, or if pooling is on.
-pub fn require_movable_endpoint(app: &App, cluster: &Cluster) -> Result<()> {
+fn require_movable_endpoint(app: &App, cluster: &Cluster) -> Result<()> {
     require_not_deleted(cluster).and_then(|()| require_managed(cluster))?;
     if cluster.is_sharded() {
         crate::services::nodes::shards::validate_endpoint_address(app.options.endpoint_address)?;

@@ -2,13 +2,19 @@
 
 use crate::{
     App,
+    ops::clusters::rotate_password::{Rotate, State},
     plan::clusters::urls::{UrlForm, UrlForms},
-    requests::clusters::impact,
+    requests::{
+        call::{Call, Plan, Preview},
+        clusters::{copy_tokens, impact},
+        text_fields::optional_text,
+    },
     services::{
-        clusters::{certificates, routes},
+        clusters::{certificates, require_running, routes},
         hosts,
     },
 };
+use mainstay_api_types as dto;
 use mainstay_drivers::engine::ClientRouting;
 use mainstay_model::{
     ActionKind, Message, Result,
@@ -20,34 +26,6 @@ use mainstay_model::{
 use mainstay_rpc::verbs::EngineProperties;
 use mainstay_store as store;
 
-pub struct Login {
-    pub user: Credentials,
-    pub endpoint: SocketAddress,
-    pub url: String,
-    /// Through the connection pooler, if that is on.
-    pub pooled_url: Option<String>,
-    /// Through the extra endpoint, if that is on and admits this user.
-    pub extra: Option<ExtraLogin>,
-    /// The endpoint on each host, where there are several and it is for other machines.
-    pub addresses: Vec<SocketAddress>,
-    /// A URL that names them all, if the engine's clients accept one.
-    pub all_hosts_url: Option<String>,
-    /// The URL with TLS; `None` where the endpoint does not offer it.
-    pub tls_url: Option<String>,
-    /// The most important thing to know before connecting: that the user is disabled, a problem
-    /// with a certificate, or a note of the engine.
-    pub note: Option<Message>,
-}
-
-/// The URLs of a login at the extra endpoint.
-pub struct ExtraLogin {
-    /// What the endpoint serves, such as `management page`.
-    pub title: String,
-    pub url: String,
-    /// `None` where the endpoint does not offer TLS.
-    pub tls_url: Option<String>,
-}
-
 /// Returns the names of the cluster's own user and of its database, which are not secret.
 pub async fn login_names(app: &App, cluster: &Cluster) -> Result<(String, Option<String>)> {
     crate::services::clusters::require_managed(cluster)?;
@@ -56,13 +34,30 @@ pub async fn login_names(app: &App, cluster: &Cluster) -> Result<(String, Option
     Ok((accounts.user.user, accounts.user.database))
 }
 
-/// Returns user, password and endpoint. The caller must record the access in the audit log.
-pub async fn credentials(app: &App, cluster: &Cluster) -> Result<Login> {
-    credentials_of(app, cluster, None).await
+pub async fn show_credentials(call: Call, id: String) -> Result<dto::Credentials> {
+    let cluster = call.cluster(&id).await?;
+    if call.actor.copy_scope.is_some() {
+        copy_tokens::check_masked(&cluster)?;
+    }
+    credentials_of(&call.app, &cluster, None).await
 }
 
-/// Like [`credentials`], but for the database user `name`. `None` is the cluster's own user.
-pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) -> Result<Login> {
+pub async fn rotate_credentials(call: Call, id: String) -> Result<Plan> {
+    let cluster = call.unchanged_cluster(&id).await?;
+    require_running(&cluster)?;
+    let effect = "the password will be changed; the old one will no longer work";
+    let preview = Preview::in_cluster::<Rotate>(&cluster, effect);
+    let state = State { cluster: cluster.id.clone() };
+    Ok(Plan::submit::<Rotate>(call, cluster, state, preview))
+}
+
+/// Returns the password and the URLs of the database user `name`. `None` is the cluster's own user.
+/// The caller must record the access in the audit log.
+pub async fn credentials_of(
+    app: &App,
+    cluster: &Cluster,
+    name: Option<&str>,
+) -> Result<dto::Credentials> {
     crate::services::clusters::require_managed(cluster)?;
     let mut accounts =
         store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &cluster.id)
@@ -117,7 +112,7 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
             let forms = UrlForms::of_extra_endpoint(cluster, extra);
             let path = forms.usual.database_path(account.database.as_deref());
             let rest = format!("{login}@{}{path}", shared.apply_to(&address));
-            ExtraLogin {
+            dto::ExtraLogin {
                 title: extra.title.clone(),
                 url: forms.usual.with(&rest),
                 tls_url: forms.verified.filter(|_| offers_tls).map(|form| form.with(&rest)),
@@ -127,14 +122,18 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
     let mut host_addresses: Vec<_> = hosts::all(app)
         .await?
         .iter()
-        .map(|host| routes::address_on(&cluster.read_write, host))
+        .map(|host| routes::address_on(&cluster.read_write, host).to_string())
         .collect();
     host_addresses.dedup();
-    let host_list = host_addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    let host_list = host_addresses.join(",");
     let options =
         properties.and_then(|f| f.multi_host_options.as_ref()).filter(|_| host_addresses.len() > 1);
     let nodes = app.cluster_nodes(&cluster.id).await?;
-    Ok(Login {
+    let note = disabled_note
+        .or_else(|| certificates::problem(app, &nodes).map(Message::from))
+        .or_else(|| login_note(properties?, &endpoint).map(Message::from));
+    let (note, note_actions, _) = optional_text(note);
+    Ok(dto::Credentials {
         all_hosts_url: options.map(|options| url_at(&forms.usual.and(options), host_list)),
         addresses: if host_addresses.len() > 1 { host_addresses } else { vec![] },
         url: url_at(&forms.usual, endpoint.to_string()),
@@ -147,11 +146,13 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
             .as_ref()
             .filter(|_| offers_tls)
             .map(|form| url_at(form, endpoint.to_string())),
-        note: disabled_note
-            .or_else(|| certificates::problem(app, &nodes).map(Message::from))
-            .or_else(|| login_note(properties?, &endpoint).map(Message::from)),
-        endpoint,
-        user: accounts.user,
+        note,
+        note_actions,
+        host: endpoint.host,
+        port: endpoint.port,
+        user: accounts.user.user,
+        password: accounts.user.password.reveal().into(),
+        database: accounts.user.database,
     })
 }
 

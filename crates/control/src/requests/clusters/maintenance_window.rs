@@ -3,9 +3,14 @@
 use crate::{
     App,
     plan::{backups::schedule, clusters::windows},
-    requests::backups::schedules,
+    requests::{
+        backups::schedules,
+        call::{Call, Plan, Preview, Reply},
+        clusters::{current_state, lookup::cluster_etag, view},
+    },
     services::{clusters, hosts::engines},
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
     ActionKind, Error, Result, amount::format_duration, cluster::Cluster,
     maintenance::MaintenanceWindow, timing::RecurringWindow,
@@ -14,26 +19,51 @@ use mainstay_store as store;
 
 pub const DEFAULT_WINDOW: &str = "sun 03:00-05:00";
 const SHORTEST_MINUTES: i64 = 30;
+const OPEN_NOW: &str = "the window is open now, so its work would start at once; a cluster with one node is down while it restarts";
 
-/// A field that is `None` stays as it is.
-#[derive(Debug, Clone, Default)]
-pub struct WindowChange {
-    /// The window as it was typed, or `off`.
-    pub window: Option<String>,
-    pub time_zone: Option<String>,
-    pub auto_upgrade: Option<bool>,
-    pub weekly_restart: Option<bool>,
+pub async fn set_maintenance_window(
+    call: Call,
+    id: String,
+    request: dto::SetMaintenanceWindow,
+) -> Result<Plan> {
+    let cluster = call.unchanged_cluster(&id).await?;
+    let preview = call.preview(async { preview_change(&call.app, &cluster, &request) }).await?;
+    Ok(Plan::new(preview, async move {
+        let changed = set(&call.app, &cluster, &request).await?;
+        let state = current_state::show(&call.app, &changed).await?;
+        let hosts = view::all_hosts(&call.app).await;
+        Reply::tagged(cluster_etag(&changed), view::cluster(state, &hosts))
+    }))
 }
 
-impl WindowChange {
-    pub(crate) fn turns_off(&self) -> bool {
-        let typed = self.window.as_deref().unwrap_or_default().trim();
-        ["off", "none"].iter().any(|word| typed.eq_ignore_ascii_case(word))
-    }
+fn preview_change(
+    app: &App,
+    cluster: &Cluster,
+    change: &dto::SetMaintenanceWindow,
+) -> Result<Preview> {
+    let wanted = apply_change(app, cluster.setup.maintenance_window.as_deref(), change)?;
+    let description =
+        wanted.as_ref().map_or("the cluster has no maintenance window".into(), describe_window);
+    let mut after = cluster.clone();
+    after.setup.maintenance_window = wanted.map(Box::new);
+    let now = app.now();
+    let is_open = windows::upcoming(&after, now).is_some_and(|span| span.begins <= now);
+    Ok(Preview::new(format!("the maintenance window of {} will change", cluster.name))
+        .also(format!("after that, {description}"))
+        .warn(is_open.then_some(OPEN_NOW)))
+}
+
+pub(crate) fn turns_off(change: &dto::SetMaintenanceWindow) -> bool {
+    let typed = change.window.as_deref().unwrap_or_default().trim();
+    ["off", "none"].iter().any(|word| typed.eq_ignore_ascii_case(word))
 }
 
 /// Saves the changed window, and returns the updated cluster.
-pub async fn set(app: &App, cluster: &Cluster, change: &WindowChange) -> Result<Cluster> {
+pub async fn set(
+    app: &App,
+    cluster: &Cluster,
+    change: &dto::SetMaintenanceWindow,
+) -> Result<Cluster> {
     clusters::require_managed(cluster)?;
     require_auto_upgrade_support(app, &cluster.engine, change).await?;
     let mut tx = app.store.begin_write().await?;
@@ -55,24 +85,11 @@ pub async fn set(app: &App, cluster: &Cluster, change: &WindowChange) -> Result<
     Ok(row)
 }
 
-/// The window that [`set`] would leave, and whether it is open now.
-pub fn preview(
-    app: &App,
-    cluster: &Cluster,
-    change: &WindowChange,
-) -> Result<(Option<MaintenanceWindow>, bool)> {
-    let wanted = apply_change(app, cluster.setup.maintenance_window.as_deref(), change)?;
-    let mut after = cluster.clone();
-    after.setup.maintenance_window = wanted.clone().map(Box::new);
-    let now = app.now();
-    Ok((wanted, windows::upcoming(&after, now).is_some_and(|span| span.begins <= now)))
-}
-
 /// The window of a cluster that has none yet.
 pub(crate) async fn for_new_cluster(
     app: &App,
     engine: &str,
-    change: &WindowChange,
+    change: &dto::SetMaintenanceWindow,
 ) -> Result<Option<MaintenanceWindow>> {
     require_auto_upgrade_support(app, engine, change).await?;
     apply_change(app, None, change)
@@ -81,7 +98,7 @@ pub(crate) async fn for_new_cluster(
 async fn require_auto_upgrade_support(
     app: &App,
     engine: &str,
-    change: &WindowChange,
+    change: &dto::SetMaintenanceWindow,
 ) -> Result<()> {
     if change.auto_upgrade != Some(true) || app.engine_supports(engine, "auto_upgrade").await? {
         return Ok(());
@@ -101,11 +118,11 @@ async fn require_auto_upgrade_support(
 fn apply_change(
     app: &App,
     before: Option<&MaintenanceWindow>,
-    change: &WindowChange,
+    change: &dto::SetMaintenanceWindow,
 ) -> Result<Option<MaintenanceWindow>> {
     let turns_on = change.auto_upgrade == Some(true) || change.weekly_restart == Some(true);
     let is_off = match &change.window {
-        Some(_) => change.turns_off(),
+        Some(_) => turns_off(change),
         None => before.is_none() && !turns_on,
     };
     if is_off {

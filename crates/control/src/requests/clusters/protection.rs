@@ -6,10 +6,11 @@ use crate::{
     App,
     requests::{
         backups::pitr::{self, PitrRequest},
-        clusters::maintenance_window::{self, DEFAULT_WINDOW, WindowChange},
+        clusters::maintenance_window::{self, DEFAULT_WINDOW},
     },
     services::{backups::cluster_storages, storages},
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
     ClusterId, OptionalExtension, Result,
     backup::BackupMetadata,
@@ -73,10 +74,10 @@ pub(crate) async fn default_pitr(app: &App, cluster: &Cluster) -> Result<PitrReq
 pub async fn window(
     app: &App,
     engine: &str,
-    chosen: &WindowChange,
+    chosen: &dto::SetMaintenanceWindow,
 ) -> Result<Option<MaintenanceWindow>> {
     let mut change = chosen.clone();
-    if app.options.protects_by_default && !chosen.turns_off() {
+    if app.options.protects_by_default && !maintenance_window::turns_off(chosen) {
         let can_patch = app.engine_supports(engine, "auto_upgrade").await?;
         change.window.get_or_insert_with(|| DEFAULT_WINDOW.into());
         change.auto_upgrade.get_or_insert(can_patch);
@@ -102,7 +103,7 @@ pub(crate) async fn inherit(
             cluster.pitr = pitr::resolve_config(app, cluster, &wanted).await?;
         }
         if cluster.setup.maintenance_window.is_none() {
-            let window = window(app, &cluster.engine, &WindowChange::default()).await?;
+            let window = window(app, &cluster.engine, &Default::default()).await?;
             cluster.setup.maintenance_window = window.map(Box::new);
         }
         return Ok(());

@@ -3,25 +3,34 @@
 use crate::{
     Actor, App, app,
     ops::clusters::start_stop::start_empty::{self, StartEmpty},
-    requests::submit::submit,
+    requests::{
+        call::{Call, Plan, Preview},
+        submit::submit,
+    },
     services::clusters::{self, topology},
 };
+use mainstay_api_types as dto;
 use mainstay_model::{Error, ErrorCode, OperationId, Result, cluster::Cluster};
 
-/// Fails unless the hosts of all nodes confirm that they have no data.
-pub async fn require_no_data(app: &App, cluster: &Cluster) -> Result<()> {
-    clusters::require_not_deleted(cluster)?;
-    clusters::require_managed(cluster)?;
-    start_empty::refuse_with_data(app, &topology::load(app, &cluster.id).await?).await
+pub async fn start_cluster_empty(call: Call, id: String, request: dto::Confirm) -> Result<Plan> {
+    let cluster = call.unchanged_cluster(&id).await?;
+    let effect = "an empty database will be created; endpoints, logins and backups stay";
+    let preview = Preview::in_cluster::<StartEmpty>(&cluster, effect);
+    Ok(Plan::start(preview, async move {
+        start(&call.app, &call.actor, &cluster, request.confirm.as_deref()).await
+    }))
 }
 
+/// Fails unless the hosts of all nodes confirm that they have no data.
 pub async fn start(
     app: &App,
     by: &Actor,
     cluster: &Cluster,
     confirm: Option<&str>,
 ) -> Result<OperationId> {
-    require_no_data(app, cluster).await?;
+    clusters::require_not_deleted(cluster)?;
+    clusters::require_managed(cluster)?;
+    start_empty::refuse_with_data(app, &topology::load(app, &cluster.id).await?).await?;
     app::require_confirmation(confirm, cluster.name.as_str())?;
     submit::<StartEmpty>(app, by, cluster, &start_empty::State { cluster: cluster.id.clone() })
         .await

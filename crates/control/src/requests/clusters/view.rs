@@ -1,8 +1,7 @@
 //! Clusters, their nodes and their alerts in responses.
 
-use super::message::{optional_text, text_list};
-use mainstay_api_types as dto;
-use mainstay_control::{
+use crate::{
+    Actor, App,
     plan::{
         backups::{
             offsite::{self, Offsite},
@@ -11,13 +10,19 @@ use mainstay_control::{
         },
         clusters::version_notes,
         hosts::placement::shared_host_warning,
-        nodes::{primary_failure, shards},
+        nodes::{
+            leader::{FailoverForecast, Takeover},
+            primary_failure, shards,
+        },
     },
     requests::{
         backups::pitr,
         clusters::{ClusterView, NodeView, settings},
+        text_fields::{optional_text, text_list},
     },
+    services,
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
     ActionKind, Message, NodeId, allow_list,
     build::{plain_version, split_version},
@@ -31,6 +36,12 @@ use mainstay_model::{
 
 /// The host of a node whose machine is not ready yet.
 const UNKNOWN: &str = "unknown";
+
+/// Returns all hosts, so that a view can name the host of each node. The list is empty if it cannot
+/// be read, as clusters are shown even then.
+pub async fn all_hosts(app: &App) -> Vec<Host> {
+    services::hosts::all(app).await.unwrap_or_default()
+}
 
 /// Converts a cluster. `remedies` stays empty for the caller to fill. A deleted cluster shows no
 /// shards, and an attached one, which Mainstay only backs up, no nodes. The read-only endpoint is
@@ -268,9 +279,7 @@ fn recoverability(summary: Recoverability, state: RecoveryState) -> dto::Recover
     }
 }
 
-fn host_failover(
-    outlook: mainstay_control::plan::nodes::leader::FailoverForecast,
-) -> dto::HostFailover {
+fn host_failover(outlook: FailoverForecast) -> dto::HostFailover {
     let nodes = outlook
         .nodes
         .into_iter()
@@ -293,7 +302,7 @@ fn host_failover(
     }
 }
 
-fn timeline(takeover: mainstay_control::plan::nodes::leader::Takeover) -> dto::FailoverTimeline {
+fn timeline(takeover: Takeover) -> dto::FailoverTimeline {
     let steps = takeover
         .steps()
         .map(|(title, seconds)| dto::FailoverStep { title: title.into(), seconds })
@@ -416,7 +425,7 @@ fn warnings(view: &ClusterView, hosts: &[Host]) -> Vec<Message> {
     messages
 }
 
-pub(crate) fn host_name<'a>(node: &mainstay_model::node::Node, hosts: &'a [Host]) -> &'a str {
+pub fn host_name<'a>(node: &mainstay_model::node::Node, hosts: &'a [Host]) -> &'a str {
     hosts.iter().find(|host| host.id_unless_first() == node.host).map_or(UNKNOWN, |host| &host.name)
 }
 
@@ -485,5 +494,32 @@ fn shard(view: &ClusterView, shard: &Shard) -> dto::Shard {
         keys: state.map(|state| state.keys),
         memory_bytes: state.map(|state| state.memory_bytes),
         memory_limit_bytes: state.and_then(|state| state.memory_limit_bytes),
+    }
+}
+
+/// Removes the reasons, notes, warnings and alerts of a cluster for a limited token. Other callers
+/// get the cluster unchanged.
+pub fn redact_cluster(actor: &Actor, mut cluster: dto::Cluster) -> dto::Cluster {
+    if actor.copy_scope.is_none() {
+        return cluster;
+    }
+    cluster.allow_list.iter_mut().for_each(|entry| entry.note.clear());
+    for node in &mut cluster.nodes {
+        (node.status_reason, node.status_reason_actions, node.status_reason_times) =
+            Default::default();
+    }
+    dto::Cluster {
+        status_reason: None,
+        status_reason_actions: vec![],
+        status_reason_times: vec![],
+        status_alert_kinds: vec![],
+        last_maintenance: None,
+        host_failover: None,
+        warnings: vec![],
+        warning_messages: vec![],
+        notes: vec![],
+        note_messages: vec![],
+        alerts: vec![],
+        ..cluster
     }
 }
