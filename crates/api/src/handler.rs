@@ -161,7 +161,10 @@ async fn handle(route: Route, shared: ApiState, request: Request) -> Answer {
         Work::Response(response) => return Ok(response.await?),
     };
     if is_dry_run {
-        return Ok(Json(plan.dry_run(&http.shared.app).await?).into_response());
+        let warnings = plan.header_warnings.clone();
+        let mut response = Json(plan.dry_run(&http.shared.app).await?).into_response();
+        add_warnings(&mut response, &warnings);
+        return Ok(response);
     }
     respond(route, &http.visitor, plan.apply().await?).await
 }

@@ -16,6 +16,8 @@ use mainstay_store::dry_run::until_effect;
 pub struct Plan {
     preview: Preview,
     effect: BoxFuture<'static, Result<Reply>>,
+    /// The warnings that the answer to a dry run has beside the preview.
+    pub header_warnings: Vec<String>,
 }
 
 impl Plan {
@@ -23,7 +25,8 @@ impl Plan {
         preview: Preview,
         effect: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Plan {
-        Plan { preview, effect: Box::pin(async { effect.await?.into_reply() }) }
+        let effect = Box::pin(async { effect.await?.into_reply() });
+        Plan { preview, effect, header_warnings: vec![] }
     }
 
     /// A plan whose effect starts an operation.
@@ -49,10 +52,26 @@ impl Plan {
     }
 
     /// Adds warnings that both a dry run and the request itself show.
-    pub fn warn(self, warnings: impl IntoIterator<Item = impl Into<Message>>) -> Plan {
+    pub fn warn(mut self, warnings: impl IntoIterator<Item = impl Into<Message>>) -> Plan {
         let warnings: Vec<Message> = warnings.into_iter().map(Into::into).collect();
+        self.preview = self.preview.warn(warnings.clone());
+        self.warn_after_effect(warnings)
+    }
+
+    /// Like [`Self::warn`], but a dry run has these in its header, as the request itself does.
+    pub fn warn_in_header(
+        mut self,
+        warnings: impl IntoIterator<Item = impl Into<Message>>,
+    ) -> Plan {
+        let warnings: Vec<Message> = warnings.into_iter().map(Into::into).collect();
+        self.header_warnings.extend(warnings.iter().map(|warning| warning.text.clone()));
+        self.warn_after_effect(warnings)
+    }
+
+    fn warn_after_effect(mut self, warnings: Vec<Message>) -> Plan {
         let effect = self.effect;
-        Plan::new(self.preview.warn(warnings.clone()), async { Ok(effect.await?.warn(warnings)) })
+        self.effect = Box::pin(async { Ok(effect.await?.warn(warnings)) });
+        self
     }
 
     pub async fn apply(self) -> Result<Reply> {
