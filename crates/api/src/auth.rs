@@ -3,14 +3,13 @@
 use crate::{RouteAccess, cookies, hosts::is_handshake, rate::counted, shared::ApiState};
 use axum::http::{HeaderMap, Method, header};
 use mainstay_control::{
-    Actor, App, app,
+    Actor,
     requests::{
         call::{Visitor, require_administrator, require_role},
         people::{self, cli_logins, tokens},
     },
-    services::people::projects,
 };
-use mainstay_model::{Error, ErrorCode, ErrorKind, Result, project::Project};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use std::net::IpAddr;
 
 const MAX_TOKEN_BYTES: usize = 256;
@@ -109,44 +108,4 @@ pub fn no_forgery(method: &Method, headers: &HeaderMap) -> Result<()> {
     }
     Err(Error::forbidden(format!("a change with a session requires the header {}", cookies::CSRF))
         .with_code(ErrorCode::Csrf))
-}
-
-/// The project of a request. A project that the caller cannot access is reported as not found. If
-/// the request names none, it is the token's own project, or else the user's default project.
-pub(crate) async fn project(app: &App, actor: &Actor, named: Option<&str>) -> Result<Project> {
-    let name = match (named, &actor.project, &actor.signed_in) {
-        (Some(n), ..) => n.to_string(),
-        (None, Some(own), _) => own.to_string(),
-        (None, None, Some(person)) if !actor.administrator => {
-            default_project_of(app, person).await?
-        }
-        _ => projects::DEFAULT.to_string(),
-    };
-    seen(app, actor, &name).await
-}
-
-/// `default` if the user is a member of it, otherwise the user's oldest project.
-async fn default_project_of(app: &App, person: &app::SignedInUser) -> Result<String> {
-    let default = projects::resolve(app, projects::DEFAULT).await?;
-    if person.role_in(&default.id).is_some() {
-        return Ok(default.id.to_string());
-    }
-    let first = person.memberships.first().map(|(project, _)| project.to_string());
-    first.ok_or_else(|| {
-        Error::forbidden(
-            "you are not a member of any project; ask a project owner for an invitation",
-        )
-        .with_code(ErrorCode::NoProject)
-    })
-}
-
-/// Finds a project by ID or name. A project that `actor` cannot access is reported as not found.
-pub(crate) async fn seen(app: &App, actor: &Actor, name: &str) -> Result<Project> {
-    let missing = || Error::not_found("project", name);
-    match projects::resolve(app, name).await {
-        Ok(project) if actor.can_see(&project.id) => Ok(project),
-        Ok(_) => Err(missing()),
-        Err(e) if e.kind == ErrorKind::NotFound => Err(missing()),
-        Err(e) => Err(e),
-    }
 }

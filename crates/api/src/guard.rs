@@ -30,7 +30,7 @@ use mainstay_control::{
     requests::{
         call::{Call, Query, Visitor},
         hosts::disks,
-        people::projects,
+        people::{lookup, projects},
     },
 };
 use mainstay_model::{AuditEntry, Error, ErrorCode, ErrorKind, OperationId, Result};
@@ -311,7 +311,7 @@ async fn authorize(
         false => None,
     };
     let named = in_path.as_deref().or(query.get("project")).or(operation_project.as_deref());
-    let project = auth::project(&shared.app, &actor, named).await?;
+    let project = lookup::project_of_request(&shared.app, &actor, named).await?;
     actor.role = actor.role_in(&project.id).unwrap_or(actor.role);
     actor.allows_data_loss = audited.allows_data_loss;
     audited.project = Some(project.clone());
@@ -325,6 +325,7 @@ async fn authorize(
         project,
         query: query.clone(),
         if_match: if_match(headers),
+        base_url: shared.base_url(headers),
         object: audited.object.clone(),
     })
 }
@@ -344,7 +345,7 @@ async fn project_of_operation(
 ) -> Option<String> {
     let id = OperationId::parse(&audited.named()?)?;
     let project = shared.app.runner.get(&id).await.ok()?.project?;
-    auth::seen(&shared.app, actor, &project).await.ok().map(|p| p.id.to_string())
+    lookup::visible_project(&shared.app, actor, &project).await.ok().map(|p| p.id.to_string())
 }
 
 /// Runs the handler, and adds the version by which a client orders responses and events.

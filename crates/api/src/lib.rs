@@ -5,6 +5,7 @@
 //! path, permissions, request and response. The router, the authorization and the OpenAPI document
 //! are built from that table.
 
+mod attempts;
 mod audit;
 mod auth;
 mod body;

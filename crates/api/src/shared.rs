@@ -1,6 +1,7 @@
 //! The state that handlers and guards share.
 
 use crate::{feed, hosts, last_used, rate::Rate};
+use axum::http::HeaderMap;
 use mainstay_control::App;
 use std::{net::IpAddr, sync::Arc};
 use tokio_util::sync::CancellationToken;
@@ -29,4 +30,11 @@ pub struct ApiState {
     pub(crate) feed: Arc<feed::EventFeed>,
     /// Whether browsers connect with HTTPS.
     pub(crate) secure: bool,
+}
+
+impl ApiState {
+    /// The address of the dashboard, with which links begin.
+    pub(crate) fn base_url(&self, headers: &HeaderMap) -> String {
+        self.hosts.base(headers, self.secure)
+    }
 }

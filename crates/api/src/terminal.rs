@@ -4,12 +4,9 @@
 //! This is checked before each line, and every two seconds. Input is not stored: the audit log has
 //! the user, the address, the duration and the number of statements.
 
-use crate::{audit, auth::Caller};
+use crate::audit;
 use axum::extract::ws::{CloseFrame, Message, WebSocket, close_code};
-use mainstay_control::{
-    App,
-    requests::{clusters::terminals::Terminal, people},
-};
+use mainstay_control::requests::{call::Call, clusters::terminals::Terminal, people};
 use mainstay_model::{
     AuditEntry, Error, ErrorCode, Role,
     cluster::Cluster,
@@ -19,7 +16,6 @@ use mainstay_model::{
 use serde_json::json;
 use std::{
     net::IpAddr,
-    sync::Arc,
     time::{Duration, Instant},
 };
 use tokio::{
@@ -44,9 +40,8 @@ const FULL_SEND_TIMEOUT: Duration = Duration::from_secs(STATEMENT_TIMEOUT_SECOND
 const MAX_LINES_PER_SECOND: u32 = 50;
 
 pub struct TerminalSession {
-    pub app: Arc<App>,
     pub shutdown: CancellationToken,
-    pub caller: Caller,
+    pub call: Call,
     pub cluster: Cluster,
     pub peer: IpAddr,
     /// Whether the client is a script that takes results in full.
@@ -63,10 +58,9 @@ pub(crate) async fn run(mut session: TerminalSession, mut socket: WebSocket) {
         ended = serve(&mut session, &mut socket, &mut stats) => ended,
         () = shutdown.cancelled() => ConsoleEnded::new(ErrorCode::ServerStops, "Mainstay is stopping; the databases keep running"),
     };
-    let TerminalSession { app, caller, cluster, peer, terminal, .. } = session;
+    let TerminalSession { call, cluster, peer, terminal, .. } = session;
     let entry = closing_audit_entry(
-        &app,
-        &caller,
+        &call,
         &cluster,
         peer,
         &terminal.opened.node,
@@ -76,7 +70,7 @@ pub(crate) async fn run(mut session: TerminalSession, mut socket: WebSocket) {
     );
     // The engine's session ends first, so that nothing is running any more when the client is told.
     drop(terminal);
-    if let Err(e) = audit::append(&app, &entry).await {
+    if let Err(e) = audit::append(&call.app, &entry).await {
         tracing::error!("the end of a terminal could not be written to the audit: {e}");
     }
     let code =
@@ -95,10 +89,8 @@ struct TerminalStats {
 }
 
 /// The audit log entry for the end of a console, without the input.
-#[allow(clippy::too_many_arguments, reason = "they are the entry")]
 fn closing_audit_entry(
-    app: &App,
-    caller: &Caller,
+    call: &Call,
     cluster: &Cluster,
     peer: IpAddr,
     node: &str,
@@ -110,10 +102,10 @@ fn closing_audit_entry(
     let detail =
         json!({ "node": node, "seconds": seconds, "statements": statements, "ended": ended.code });
     AuditEntry {
-        actor: caller.actor.name.clone(),
-        actor_id: crate::audit::actor_id(&caller.actor),
+        actor: call.actor.name.clone(),
+        actor_id: audit::actor_id(&call.actor),
         from: Some(peer.to_string()),
-        ..AuditEntry::new(app.now(), "closeTerminal", detail).with_cluster(cluster)
+        ..AuditEntry::new(call.app.now(), "closeTerminal", detail).with_cluster(cluster)
     }
 }
 
@@ -206,13 +198,8 @@ fn not_allowed() -> ConsoleEnded {
 }
 
 async fn has_access(session: &mut TerminalSession) -> Result<bool, Error> {
-    people::is_still_authorized(
-        &session.app,
-        &session.caller.actor,
-        &session.caller.project.id,
-        Role::Admin,
-    )
-    .await
+    let Call { app, actor, project, .. } = &session.call;
+    people::is_still_authorized(app, actor, &project.id, Role::Admin).await
 }
 
 async fn send(socket: &mut WebSocket, output: &ConsoleOutput) -> Result<(), ConsoleEnded> {

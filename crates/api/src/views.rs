@@ -177,63 +177,6 @@ fn location(place: &StorageLocation) -> String {
     }
 }
 
-pub fn project(project: Project, recovery_key_exported: bool) -> dto::Project {
-    dto::Project {
-        id: project.id.to_string(),
-        name: project.name.to_string(),
-        created_at: project.created_at,
-        recovery_key_exported,
-    }
-}
-
-pub fn audit(entry: AuditEntry, projects: &[Project]) -> dto::AuditEntry {
-    let project = projects.iter().find(|project| Some(&project.id) == entry.project.as_ref());
-    dto::AuditEntry {
-        id: entry.id.to_string(),
-        at: entry.at,
-        actor: entry.actor,
-        actor_id: entry.actor_id,
-        action: entry.action,
-        project: entry.project.map(|p| p.to_string()),
-        project_name: project.map(|project| project.name.to_string()),
-        object_kind: entry.object_kind,
-        object_id: entry.object_id,
-        object_name: entry.object_name,
-        result: entry.result.as_str().into(),
-        from: entry.from,
-        detail: in_words(&entry.detail),
-        detail_parts: detail_parts(&entry.detail),
-        changes: entry.detail["asked"]
-            .as_object()
-            .map(|asked| asked.clone().into_iter().collect())
-            .unwrap_or_default(),
-    }
-}
-
-/// The details of an audit log entry as text, such as `operation op_…; asked {"replicas":1}`.
-fn in_words(detail: &serde_json::Value) -> String {
-    let Some(parts) = detail.as_object() else { return String::new() };
-    let part = |(name, value): (&String, &serde_json::Value)| match (name.as_str(), value.as_str())
-    {
-        // The message and the name of the object already say this.
-        ("code" | "cluster", _) => None,
-        ("message", Some(text)) => Some(text.to_string()),
-        (_, Some(text)) => Some(format!("{name} {text}")),
-        (_, None) => Some(format!("{name} {value}")),
-    };
-    // The error message comes first, as it is most important.
-    let (messages, others): (Vec<_>, Vec<_>) =
-        parts.iter().partition(|(name, _)| *name == "message");
-    messages.into_iter().chain(others).filter_map(part).collect::<Vec<_>>().join("; ")
-}
-
-/// The parts that [`in_words`] joins, by name.
-fn detail_parts(detail: &serde_json::Value) -> BTreeMap<String, serde_json::Value> {
-    let parts = detail.as_object().into_iter().flatten();
-    let shown = parts.filter(|(name, _)| !matches!(name.as_str(), "code" | "cluster"));
-    shown.map(|(name, value)| (name.clone(), value.clone())).collect()
-}
-
 /// Converts a repository that a search of a storage has found. Its backups are listed newest first,
 /// and the engine is that of the newest readable one.
 pub fn found(repository: DiscoveredRepository) -> dto::FoundRepositoryView {

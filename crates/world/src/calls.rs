@@ -15,6 +15,7 @@ pub async fn call(app: &App) -> Result<Call> {
         project: project(app).await?,
         query: Default::default(),
         if_match: None,
+        base_url: "http://localhost".into(),
         object: Default::default(),
     })
 }

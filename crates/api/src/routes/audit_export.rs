@@ -1,117 +1,31 @@
-//! The handler that exports the audit log as CSV or JSON.
+//! Exports the audit log as CSV or JSON.
 
-use crate::{auth::Caller, body::Query, problem::Answer, shared::ApiState, views};
+use crate::handler::Http;
 use axum::{
-    Extension,
-    extract::State,
     http::header,
     response::{IntoResponse, Response},
 };
 use mainstay_api_types as dto;
-use mainstay_control::requests::people::projects;
-use mainstay_model::{AuditResult, ClusterId, Error, Result};
-use mainstay_store::{
-    Paging,
-    audit::{self, AuditFilter, ObjectFilter},
-};
+use mainstay_control::requests::people::audit_log;
+use mainstay_model::{Error, Result};
 
-/// Builds the filter from the query parameters. The list of entries uses it too.
-pub(crate) fn filter(shared: &ApiState, caller: &Caller, query: &Query) -> Result<AuditFilter> {
-    // An administrator also sees entries without a project.
-    let project = if caller.actor.administrator && query.get("project").is_none() {
-        None
+pub(crate) async fn export_audit(http: Http) -> Result<Response> {
+    let call = http.call()?;
+    let is_json = match call.query.get("format") {
+        None | Some("csv") => false,
+        Some("json") => true,
+        Some(_) => return Err(Error::invalid("format", "expected csv or json")),
+    };
+    let rows = audit_log::entries_to_export(&call).await?;
+    let (kind, name, body) = if is_json {
+        ("application/json", "audit.json", serde_json::to_string_pretty(&rows).unwrap_or_default())
     } else {
-        Some(caller.project.id.clone())
+        ("text/csv; charset=utf-8", "audit.csv", to_csv(&rows))
     };
-    let no_address = |_| Error::invalid("from", "expected an IP address such as 203.0.113.5");
-    Ok(AuditFilter {
-        project,
-        actor: query.get("actor").map(String::from),
-        action: query.get("action").map(String::from),
-        object: query.get("object").map(object_filter),
-        result: query.word::<AuditResult>("result")?,
-        from: query.get("from").map(|t| t.parse().map_err(no_address)).transpose()?,
-        since: query.time("since", shared.app.now())?,
-        until: query.time("until", shared.app.now())?,
-        ..AuditFilter::default()
-    })
-}
-
-fn object_filter(name_or_id: &str) -> ObjectFilter {
-    match ClusterId::parse(name_or_id) {
-        Some(id) => ObjectFilter::Cluster(id),
-        None => ObjectFilter::Named(name_or_id.trim().into()),
-    }
-}
-
-/// Maximum number of entries. Larger exports must be split with `since` and `until`.
-const MAX_ENTRIES: usize = 50_000;
-
-pub(crate) async fn export(
-    State(shared): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-    query: Query,
-) -> Answer {
-    let format = match query.get("format") {
-        None | Some("csv") => Format::Csv,
-        Some("json") => Format::Json,
-        Some(_) => return Err(Error::invalid("format", "expected csv or json").into()),
-    };
-    let rows = load_entries(&shared, &caller, &query).await?;
-    Ok(format.file(&rows))
-}
-
-/// Entries, newest first.
-async fn load_entries(
-    shared: &ApiState,
-    caller: &Caller,
-    query: &Query,
-) -> Result<Vec<dto::AuditEntry>> {
-    let filter = filter(shared, caller, query)?;
-    let projects = projects::list(&shared.app).await?;
-    let mut conn = shared.app.store.read().await?;
-    let mut rows = Vec::new();
-    let mut cursor = None;
-    loop {
-        let page = audit::list(&mut conn, &filter, &Paging::new(Some(500), cursor.take())?).await?;
-        rows.extend(page.items.into_iter().map(|entry| views::audit(entry, &projects)));
-        if rows.len() > MAX_ENTRIES {
-            return Err(Error::invalid(
-                "since",
-                format!(
-                    "more than {MAX_ENTRIES} entries match; select a smaller period with since and until"
-                ),
-            ));
-        }
-        match page.next {
-            Some(next) => cursor = Some(next),
-            None => return Ok(rows),
-        }
-    }
-}
-
-enum Format {
-    Csv,
-    Json,
-}
-
-impl Format {
-    fn file(&self, rows: &[dto::AuditEntry]) -> Response {
-        let (kind, name, body) = match self {
-            Format::Csv => ("text/csv; charset=utf-8", "audit.csv", to_csv(rows)),
-            Format::Json => (
-                "application/json",
-                "audit.json",
-                serde_json::to_string_pretty(rows).unwrap_or_default(),
-            ),
-        };
-        let disposition = format!("attachment; filename=\"{name}\"");
-        (
-            [(header::CONTENT_TYPE, kind.to_string()), (header::CONTENT_DISPOSITION, disposition)],
-            body,
-        )
-            .into_response()
-    }
+    let disposition = format!("attachment; filename=\"{name}\"");
+    let headers =
+        [(header::CONTENT_TYPE, kind.to_string()), (header::CONTENT_DISPOSITION, disposition)];
+    Ok((headers, body).into_response())
 }
 
 fn to_csv(rows: &[dto::AuditEntry]) -> String {

@@ -1,17 +1,12 @@
-//! The handlers for the event stream.
+//! The event stream.
 
-use crate::{auth::Caller, feed::FeedEvent, problem::Answer, shared::ApiState};
-use axum::{
-    Extension,
-    extract::State,
-    http::HeaderMap,
-    response::{
-        IntoResponse,
-        sse::{Event, Sse},
-    },
+use crate::{feed::FeedEvent, handler::Http, shared::ApiState};
+use axum::response::{
+    IntoResponse, Response,
+    sse::{Event, Sse},
 };
 use futures::StreamExt;
-use mainstay_model::{Error, ErrorCode, ErrorKind};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use serde_json::json;
 use std::{collections::VecDeque, convert::Infallible, time::Duration};
 use tokio::{
@@ -32,25 +27,23 @@ struct Listener {
 }
 
 /// Streams the changes in the caller's project as server-sent events, until the server stops.
-pub(crate) async fn follow(
-    State(shared): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-    headers: HeaderMap,
-) -> Answer {
+pub(crate) async fn follow_changes(http: Http) -> Result<Response> {
+    let project = http.call()?.project.id;
+    let Http { shared, parts, .. } = http;
     if shared.feed.listeners() >= MAX_LISTENERS {
         return Err(Error::new(
             ErrorKind::Unavailable,
             ErrorCode::TooManyListeners,
             "too many clients follow the event stream; try again later",
-        )
-        .into());
+        ));
     }
-    let last_event_id = headers.get("last-event-id").map(|value| value.to_str().unwrap_or("?"));
-    let subscription = shared.feed.subscribe(&caller.project.id, last_event_id);
+    let last_event_id =
+        parts.headers.get("last-event-id").map(|value| value.to_str().unwrap_or("?"));
+    let subscription = shared.feed.subscribe(&project, last_event_id);
     // Wait for the task first: objects that the client reads after the response must not change
     // unnoticed.
     shared.feed.followed().await;
-    let version = shared.feed.missed_until(&caller.project.id);
+    let version = shared.feed.missed_until(&project);
     let hello =
         json!({ "seq": subscription.at, "version": version, "server_time": shared.app.now() });
     // If the connection breaks after `hello`, the client must get the missed events again.

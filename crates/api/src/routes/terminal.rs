@@ -1,67 +1,49 @@
 //! The console of a node: a WebSocket to its database engine.
 
 use crate::{
-    auth::{Caller, Visitor, too_many_openings},
-    body::Query,
-    problem::Answer,
-    routes::{nodes::topology, on_cluster::find},
-    shared::ApiState,
+    auth::too_many_openings,
+    handler::Http,
     terminal::{self, PROTOCOL, TerminalSession},
 };
 use axum::{
-    Extension,
-    extract::{
-        Path, State,
-        ws::{WebSocketUpgrade, rejection::WebSocketUpgradeRejection},
-    },
+    extract::{FromRequestParts, ws::WebSocketUpgrade},
     response::Response,
 };
-use mainstay_control::requests::{clusters::terminals, nodes};
-use mainstay_model::{Error, ErrorCode, console::MAX_STATEMENT_BYTES};
+use mainstay_control::requests::{clusters::terminals, nodes::lookup};
+use mainstay_model::{Error, ErrorCode, Result, console::MAX_STATEMENT_BYTES};
 
 /// Maximum size of a message. Larger ones close the connection.
 const MAX_MESSAGE_BYTES: usize = 4 * MAX_STATEMENT_BYTES;
 
-type Upgrade = Result<WebSocketUpgrade, WebSocketUpgradeRejection>;
-
 /// Opens a console on the node, and upgrades the connection to a WebSocket that serves it.
-pub(crate) async fn open(
-    State(shared): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-    Extension(visitor): Extension<Visitor>,
-    Path((id, node)): Path<(String, String)>,
-    query: Query,
-    upgrade: Upgrade,
-) -> Answer<Response> {
-    let cluster = find(&shared, &caller, &id).await?;
+pub(crate) async fn open_terminal(http: Http, id: String, node: String) -> Result<Response> {
+    let call = http.call()?;
+    let Http { shared, visitor, mut parts, .. } = http;
+    let cluster = call.cluster(&id).await?;
     // These two calls only validate the node, so that its errors come before that of the upgrade.
-    nodes::find(&topology(&shared, &cluster).await?, &node)?;
-    terminals::resolve_node(&shared.app, &cluster, &node).await?;
+    lookup::find(&lookup::topology(&call.app, &cluster).await?, &node)?;
+    terminals::resolve_node(&call.app, &cluster, &node).await?;
     let not_a_websocket = |_| {
         Error::malformed(
             "this route requires a WebSocket connection; use `mainstay cluster connect`",
         )
         .with_code(ErrorCode::NotAWebsocket)
     };
+    let upgrade = WebSocketUpgrade::from_request_parts(&mut parts, &()).await;
     let upgrade = upgrade.map_err(not_a_websocket)?;
-    if let Some(wait) = shared.openings.note(caller.actor.name.clone()) {
-        return Err(too_many_openings(wait).into());
+    if let Some(wait) = shared.openings.note(call.actor.name.clone()) {
+        return Err(too_many_openings(wait));
     }
-    let options =
-        terminals::TerminalOptions { asks: query.is_true("confirm"), full: query.is_true("full") };
-    let terminal = terminals::open(
-        &shared.app,
-        &caller.actor,
-        &cluster,
-        &node,
-        query.get("database"),
-        options,
-    )
-    .await?;
+    let options = terminals::TerminalOptions {
+        asks: call.query.is_true("confirm"),
+        full: call.query.is_true("full"),
+    };
+    let database = call.query.get("database");
+    let terminal =
+        terminals::open(&call.app, &call.actor, &cluster, &node, database, options).await?;
     let session = TerminalSession {
-        app: shared.app.clone(),
         shutdown: shared.shutdown.clone(),
-        caller,
+        call,
         cluster,
         peer: visitor.peer,
         full: options.full,

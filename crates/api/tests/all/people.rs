@@ -295,7 +295,11 @@ async fn a_session_ends_when_it_is_idle_or_old() {
         .await
         .unwrap()
         .unwrap();
-    let session = people::list_sessions(&s.app, &user.id).await.unwrap().remove(0);
+    let session =
+        mainstay_store::sessions::of_user(&mut s.app.store.read().await.unwrap(), &user.id)
+            .await
+            .unwrap()
+            .remove(0);
     assert!(session.expires_at <= s.app.now().plus_days(7));
     let touch = |at: Time| {
         let s = &s;

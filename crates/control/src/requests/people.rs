@@ -4,11 +4,15 @@
 //! as they are long random texts. Roles are read for each request and never stored in a session, so
 //! that a removed role takes effect at once.
 
+pub mod audit_log;
 pub mod cli_logins;
-pub mod departures;
+mod departures;
 pub mod links;
+pub mod lookup;
 pub mod members;
 pub mod passwords;
+pub mod profile;
+pub mod project_tokens;
 pub mod projects;
 pub mod second_factors;
 pub mod sessions;
@@ -19,17 +23,11 @@ pub mod sso_trial;
 pub mod tokens;
 pub mod users;
 
-pub use links::{
-    FIRST_LINK_SECONDS, LinkForm, LinkInfo, accept_link, create_password_link, ensure_first_link,
-    invite, link_info, list_invitations, revoke_invitation,
-};
-pub use members::{add_member, find_member, list_members, remove_member, set_member_role};
+pub use links::{ensure_first_link, link_info};
+pub use lookup::find_user;
 pub use sessions::{
-    SESSION_IDLE_SECONDS, authenticate, end_other_sessions, end_session, is_still_authorized,
-    known_addresses, list_sessions, prune_sessions, sign_in, touch_session,
-};
-pub use users::{
-    Profile, UserChange, change_user, delete_user, find_user, list_users, set_password, set_profile,
+    SESSION_IDLE_SECONDS, authenticate, is_still_authorized, known_addresses, prune_sessions,
+    touch_session,
 };
 
 use mainstay_model::{Error, ErrorCode, ErrorKind};

@@ -4,6 +4,7 @@ use super::{preview::Preview, query::Query};
 use crate::{Actor, App, app::SignedInUser, requests::clusters::lookup};
 use mainstay_model::{
     ClusterId, Error, ErrorCode, ErrorKind, Result, Role, cluster::Cluster, project::Project,
+    user::User,
 };
 use std::{
     net::IpAddr,
@@ -29,6 +30,8 @@ pub struct Call {
     pub query: Query,
     /// The ETags in `If-Match`, without quotes.
     pub if_match: Option<Vec<String>>,
+    /// The address of the dashboard, with which links begin.
+    pub base_url: String,
     pub object: Arc<OnceLock<AuditObject>>,
 }
 
@@ -133,6 +136,23 @@ impl Visitor {
         let message = "an API token has no profile, password or sessions; sign in as a user with `mainstay login`, or in the dashboard";
         let user = self.known()?.signed_in.as_deref();
         user.ok_or_else(|| Error::conflict(ErrorCode::NoProfile, message))
+    }
+
+    /// Like [`Self::person`], and sets that user as the object for the audit log.
+    pub fn audited_person(&self) -> Result<&SignedInUser> {
+        let person = self.person()?;
+        self.on_user(&person.user);
+        Ok(person)
+    }
+
+    /// Names a user who has just proved who they are as the actor and the object in the audit log.
+    pub fn identify_as(&self, user: &User) {
+        let _ = self.became.set(format!("user:{}", user.name));
+        self.on_user(user);
+    }
+
+    pub fn on_user(&self, user: &User) {
+        self.on("user", user.id.as_str(), &user.name);
     }
 
     /// Sets the object for the audit log, like [`Call::on`].

@@ -3,16 +3,14 @@
 
 use crate::{
     App,
-    app::{
-        SignedInUser,
-        cli_logins::{LoginDecision, PendingLogin},
+    app::cli_logins::{LIFETIME_SECONDS, LoginDecision, PendingLogin},
+    requests::{
+        call::Visitor,
+        people::{sessions, tokens},
     },
-    requests::people::{sessions, tokens},
 };
-use mainstay_model::{
-    Error, ErrorCode, ErrorKind, Result, Secret, SessionId,
-    user::{User, UserSession},
-};
+use mainstay_api_types as dto;
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, SessionId, user::UserSession};
 use mainstay_store as store;
 use std::net::IpAddr;
 
@@ -26,14 +24,14 @@ const CODE_LENGTH: usize = 8;
 /// The most characters that are kept of the name that the command line gives itself.
 const CLIENT_MAX: usize = 100;
 
-/// Starts a login, and returns it with the secret for [`poll`]. `network` is the address by which
-/// the pending logins of one network are limited.
+/// Starts a login. `network` is the address by which the pending logins of one network are limited.
 pub fn start(
-    app: &App,
+    visitor: &Visitor,
     client: &str,
-    client_ip: IpAddr,
     network: IpAddr,
-) -> Result<(PendingLogin, Secret)> {
+    base_url: &str,
+) -> Result<dto::CliLoginStarted> {
+    let app = &visitor.app;
     let secret = tokens::generate_secret(POLL_PREFIX);
     let code = (0..CODE_LENGTH)
         .map(|_| char::from(ALPHABET[rand::random_range(0..ALPHABET.len())]))
@@ -48,50 +46,75 @@ pub fn start(
         code,
         secret_hash: tokens::hash(secret.reveal()),
         client,
-        client_ip,
+        client_ip: visitor.peer,
         network,
         created_at: app.now(),
         decision: None,
     };
     app.cli_logins.add(login.clone())?;
-    Ok((login, secret))
+    set_audit_object(visitor, &login);
+    Ok(dto::CliLoginStarted {
+        code: shown_code(&login),
+        // The address has no code: a link from a stranger must not be enough for an approval.
+        url: format!("{base_url}/cli-login"),
+        secret: secret.reveal().into(),
+        expires_in: LIFETIME_SECONDS.unsigned_abs(),
+    })
 }
 
 /// The code in two halves, as people read it.
-pub fn shown_code(login: &PendingLogin) -> String {
+fn shown_code(login: &PendingLogin) -> String {
     let (first, second) = login.code.split_at(CODE_LENGTH / 2);
     format!("{first}-{second}")
 }
 
-pub fn find(app: &App, typed: &str) -> Result<PendingLogin> {
-    app.cli_logins.find_pending(&normalized(typed), app.now()).ok_or_else(unknown_code)
+/// Shows which client has started the login with the code that the user has typed.
+pub fn find(app: &App, typed: &str) -> Result<dto::CliLogin> {
+    let login =
+        app.cli_logins.find_pending(&normalized(typed), app.now()).ok_or_else(unknown_code)?;
+    Ok(dto::CliLogin {
+        code: shown_code(&login),
+        client: login.client,
+        address: login.client_ip.to_string(),
+        created_at: login.created_at,
+    })
 }
 
 /// Approves or denies the pending login with the code that the user has typed.
-pub fn decide(
-    app: &App,
-    person: &SignedInUser,
-    typed: &str,
-    approves: bool,
-) -> Result<PendingLogin> {
-    let decision = if approves {
-        LoginDecision::Approved(person.session.id.clone())
-    } else {
-        LoginDecision::Denied
-    };
-    app.cli_logins.decide(&normalized(typed), decision, app.now()).ok_or_else(unknown_code)
+pub fn decide(visitor: &Visitor, typed: &str, decision: LoginDecision) -> Result<()> {
+    let login = visitor.app.cli_logins.decide(&normalized(typed), decision, visitor.app.now());
+    set_audit_object(visitor, &login.ok_or_else(unknown_code)?);
+    Ok(())
 }
 
-/// Returns the user, the new session and its secret once the login is approved, and `None` while
-/// nobody has decided. Fails if it was denied or has expired.
-pub async fn poll(app: &App, secret: &str) -> Result<Option<(User, UserSession, Secret)>> {
-    let login = app.cli_logins.poll(&tokens::hash(secret), app.now()).ok_or_else(expired)?;
-    match &login.decision {
-        None => Ok(None),
-        Some(LoginDecision::Denied) => Err(Error::forbidden("the login was denied in the browser")
-            .with_code(ErrorCode::LoginDenied)),
-        Some(LoginDecision::Approved(by)) => begin_session(app, &login, by).await.map(Some),
-    }
+/// Names the login in the audit log by the start of its secret's hash. The entry leaves out the
+/// code, with which a reader of the log could approve or deny the login first.
+fn set_audit_object(visitor: &Visitor, login: &PendingLogin) {
+    visitor.on(
+        "cli-login",
+        &login.secret_hash[..12],
+        &format!("{} from {}", login.client, login.client_ip),
+    );
+}
+
+/// Returns a new session once the login is approved, and none while nobody has decided. Fails if it
+/// was denied or has expired.
+pub async fn poll_cli_login(
+    visitor: Visitor,
+    request: dto::PollCliLogin,
+) -> Result<dto::CliLoginState> {
+    let app = &visitor.app;
+    let login =
+        app.cli_logins.poll(&tokens::hash(&request.secret), app.now()).ok_or_else(expired)?;
+    let session = match &login.decision {
+        None => None,
+        Some(LoginDecision::Denied) => {
+            let denied = Error::forbidden("the login was denied in the browser");
+            return Err(denied.with_code(ErrorCode::LoginDenied));
+        }
+        Some(LoginDecision::Approved(by)) => Some(begin_session(app, &login, by).await?),
+    };
+    Ok(dto::CliLoginState { session })
 }
 
 /// Starts the session of the command line. It expires with the one that approved it, as one sign-in
@@ -100,7 +123,7 @@ async fn begin_session(
     app: &App,
     login: &PendingLogin,
     approved_by: &SessionId,
-) -> Result<(User, UserSession, Secret)> {
+) -> Result<dto::CliSession> {
     let now = app.now();
     let mut tx = app.store.begin_write().await?;
     let approving = store::sessions::get(&mut tx, approved_by).await?;
@@ -120,7 +143,11 @@ async fn begin_session(
     };
     store::sessions::insert(&mut tx, &session, &tokens::hash(secret.reveal())).await?;
     store::commit(tx).await?;
-    Ok((user, session, secret))
+    Ok(dto::CliSession {
+        token: secret.reveal().into(),
+        user: user.name,
+        expires_at: session.expires_at,
+    })
 }
 
 fn normalized(typed: &str) -> String {

@@ -2,6 +2,7 @@
 
 use crate::{
     App,
+    requests::call::Preview,
     services::people::credentials::{self, Loss},
 };
 use mainstay_model::{AuditEntry, AuditResult, Result, Role, Time, cluster::Cluster, user::User};
@@ -17,8 +18,22 @@ const SHOW_KEY: [&str; 4] =
     ["exportRecoveryKey", "exportRecoveryKit", "addRecoveryKey", "rotateRecoveryKey"];
 const SHOW_KIT: [&str; 1] = ["exportControlPlaneKit"];
 
+/// The preview of a change to a user's rights: `change`, what ends with the `loss`, and the secrets
+/// that the user has seen.
+pub(super) async fn preview(
+    app: &App,
+    change: String,
+    user: &User,
+    loss: Option<&Loss>,
+) -> Result<Preview> {
+    let preview = Preview::new(change);
+    let Some(loss) = loss else { return Ok(preview) };
+    let ending = describe_ending(app, user, loss).await?;
+    Ok(preview.also_all(ending).warn(describe_seen_secrets(app, user, loss).await?))
+}
+
 /// Returns a sentence for each token and link that ends with the loss.
-pub async fn describe_ending(app: &App, user: &User, loss: &Loss) -> Result<Vec<String>> {
+async fn describe_ending(app: &App, user: &User, loss: &Loss) -> Result<Vec<String>> {
     let ending = credentials::ending(&mut *app.store.read().await?, user, loss, app.now()).await?;
     let mut sentences = Vec::new();
     for token in ending.tokens {
@@ -38,7 +53,7 @@ pub async fn describe_ending(app: &App, user: &User, loss: &Loss) -> Result<Vec<
 
 /// Returns a warning for each password and key that the user has seen, also through a token, and
 /// may no longer see. Mainstay does not change them, because applications and backups need them.
-pub async fn describe_seen_secrets(app: &App, user: &User, loss: &Loss) -> Result<Vec<String>> {
+async fn describe_seen_secrets(app: &App, user: &User, loss: &Loss) -> Result<Vec<String>> {
     let clusters = app.live_clusters().await?;
     let mut conn = app.store.read().await?;
     let kept = loss.kept_rights(&mut conn, user).await?;

@@ -2,12 +2,15 @@
 
 use crate::{
     Actor, App,
-    requests::people::{invalid_credentials_error, passwords, second_factors, sessions, tokens},
+    requests::{
+        call::Call,
+        people::{invalid_credentials_error, lookup, passwords, second_factors, sessions, tokens},
+    },
     services::people::{credentials, projects, sso},
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
-    Error, ErrorCode, ErrorKind, LinkId, Result, Role, Secret, UserId,
-    project::Project,
+    Error, ErrorCode, ErrorKind, LinkId, Result, Role, Secret, Time, UserId,
     user::{self, LinkKind, OneTimeLink, User, UserSession},
 };
 use mainstay_operations::Tx;
@@ -17,31 +20,9 @@ use std::net::IpAddr;
 const PREFIX: &str = "msl_";
 /// How long the link for the first administrator is valid. It is short, as the user who starts
 /// Mainstay uses it right away.
-pub const FIRST_LINK_SECONDS: i64 = 3600;
+const FIRST_LINK_SECONDS: i64 = 3600;
 const PASSWORD_LINK_SECONDS: i64 = 24 * 3600;
 const INVITATION_DAYS: i64 = 7;
-
-/// What the page shows about a link.
-#[derive(Debug, Clone)]
-pub struct LinkInfo {
-    pub kind: LinkKind,
-    pub project: Option<String>,
-    pub role: Option<Role>,
-    pub email: Option<String>,
-    /// Whether the user exists already and has to enter the current password.
-    pub known: bool,
-}
-
-/// What the user enters.
-#[derive(Debug, Clone)]
-pub struct LinkForm<'a> {
-    pub name: Option<&'a str>,
-    pub email: Option<&'a str>,
-    pub password: &'a str,
-    pub from: IpAddr,
-    /// The browser's `User-Agent`.
-    pub agent: &'a str,
-}
 
 fn link_used_error() -> Error {
     let why = "this link was already used, was revoked or has expired; ask for a new one. The link for the first administrator is printed by \
@@ -111,23 +92,43 @@ pub async fn ensure_first_link(app: &App) -> Result<Option<Secret>> {
     Ok(Some(secret))
 }
 
-/// Creates an invitation to the project that is valid for `days`, and returns it with its secret.
-pub async fn invite(
-    app: &App,
-    actor: &Actor,
-    project: &Project,
-    email: &str,
-    role: Role,
-    days: Option<i64>,
-) -> Result<(OneTimeLink, Secret)> {
-    let days = days.unwrap_or(INVITATION_DAYS);
+pub async fn create_first_link(call: Call) -> Result<dto::LinkMade> {
+    let users_exist = || {
+        Error::conflict(
+            ErrorCode::UsersExist,
+            "there are users already; ask an administrator for an invitation or a link to set a new password",
+        )
+    };
+    let secret = ensure_first_link(&call.app).await?.ok_or_else(users_exist)?;
+    Ok(new_link_view(&call, None, &secret, call.app.now().plus_seconds(FIRST_LINK_SECONDS)))
+}
+
+/// The secret is in the fragment, which browsers do not send and proxies do not log.
+fn new_link_view(
+    call: &Call,
+    id: Option<&LinkId>,
+    secret: &Secret,
+    expires_at: Time,
+) -> dto::LinkMade {
+    let path = format!("/welcome#token={}", secret.reveal());
+    let url = format!("{}{path}", call.base_url);
+    dto::LinkMade { id: id.map(ToString::to_string), path, url, expires_at: Some(expires_at) }
+}
+
+pub async fn invite_member(
+    call: Call,
+    _project: String,
+    request: dto::Invite,
+) -> Result<dto::LinkMade> {
+    let Call { app, actor, project, .. } = &call;
+    let days = request.expires.unwrap_or(INVITATION_DAYS);
     if !(1..=30).contains(&days) {
         return Err(Error::invalid("expires", "1 to 30 days"));
     }
     let link = OneTimeLink {
         project: Some(project.id.clone()),
-        role: Some(role),
-        email: Some(user::parse_email(email)?),
+        role: Some(request.role),
+        email: Some(user::parse_email(&request.email)?),
         ..new_link_by(app, LinkKind::Invitation, days * 86_400, actor).await?
     };
     let mut tx = app.store.begin_write().await?;
@@ -140,17 +141,42 @@ pub async fn invite(
     }
     let secret = store_link(&mut tx, &link).await?;
     store::commit(tx).await?;
-    Ok((link, secret))
+    call.on("invitation", link.id.as_str(), link.email.as_deref().unwrap_or_default());
+    Ok(new_link_view(&call, Some(&link.id), &secret, link.expires_at))
 }
 
 /// Unused invitations to a project.
-pub async fn list_invitations(app: &App, project: &Project) -> Result<Vec<OneTimeLink>> {
-    store::links::of_project(&mut *app.store.read().await?, &project.id, app.now()).await
+pub async fn list_invitations(call: Call, _project: String) -> Result<dto::List<dto::Invitation>> {
+    let project = lookup::project_in_path(&call);
+    let now = call.app.now();
+    let mut conn = call.app.store.read().await?;
+    let mut items = Vec::new();
+    for link in store::links::of_project(&mut conn, &project.id, now).await? {
+        let works = credentials::link_works(&mut conn, &link, now).await?;
+        items.extend(invitation_view(link, !works));
+    }
+    call.query.page(items, |invitation| &invitation.id)
 }
 
-pub async fn revoke_invitation(app: &App, project: &Project, id: &str) -> Result<OneTimeLink> {
-    let missing = || Error::not_found("invitation", id);
-    let id = LinkId::parse(id).ok_or_else(missing)?;
+/// Returns `None` for a link without an e-mail address or a role, which is not an invitation.
+fn invitation_view(link: OneTimeLink, suspended: bool) -> Option<dto::Invitation> {
+    let email = link.email?;
+    let role = link.role?;
+    Some(dto::Invitation {
+        id: link.id.to_string(),
+        email,
+        role: role.into(),
+        made_by: link.made_by,
+        suspended,
+        created_at: link.created_at,
+        expires_at: link.expires_at,
+    })
+}
+
+pub async fn withdraw_invitation(call: Call, _project: String, id: String) -> Result<()> {
+    let Call { app, project, .. } = &call;
+    let missing = || Error::not_found("invitation", &id);
+    let id = LinkId::parse(&id).ok_or_else(missing)?;
     let mut tx = app.store.begin_write().await?;
     let invitation = store::links::of_project(&mut tx, &project.id, app.now())
         .await?
@@ -159,15 +185,14 @@ pub async fn revoke_invitation(app: &App, project: &Project, id: &str) -> Result
         .ok_or_else(missing)?;
     store::links::remove(&mut tx, &id).await?;
     store::commit(tx).await?;
-    Ok(invitation)
+    call.on("invitation", id.as_str(), invitation.email.as_deref().unwrap_or_default());
+    Ok(())
 }
 
 /// A link for a user who forgot the password. The old password works until the link is used.
-pub async fn create_password_link(
-    app: &App,
-    actor: &Actor,
-    user: &User,
-) -> Result<(OneTimeLink, Secret)> {
+pub async fn create_password_link(call: Call, id: String) -> Result<dto::LinkMade> {
+    let Call { app, actor, .. } = &call;
+    let user = lookup::audited_user(&call, &id).await?;
     let link = OneTimeLink {
         user: Some(user.id.clone()),
         email: Some(user.email.clone()),
@@ -183,10 +208,11 @@ pub async fn create_password_link(
     }
     let secret = store_link(&mut tx, &link).await?;
     store::commit(tx).await?;
-    Ok((link, secret))
+    Ok(new_link_view(&call, Some(&link.id), &secret, link.expires_at))
 }
 
-pub async fn link_info(app: &App, token: &str) -> Result<LinkInfo> {
+/// Shows what a link is for, without using it up.
+pub async fn link_info(app: &App, token: &str) -> Result<dto::LinkShown> {
     let mut conn = app.store.read().await?;
     let link = credentials::working_link(&mut conn, &tokens::hash(token), app.now())
         .await?
@@ -201,20 +227,31 @@ pub async fn link_info(app: &App, token: &str) -> Result<LinkInfo> {
         }
         _ => false,
     };
-    Ok(LinkInfo { kind: link.kind, project, role: link.role, email: link.email, known })
+    drop(conn);
+    let first_host = app.first_host_description().await;
+    Ok(dto::LinkShown {
+        kind: link.kind.into(),
+        host: first_host.map_or_else(|_| "this machine".into(), |host| host.host_name),
+        project,
+        role: link.role.map(Into::into),
+        email: link.email,
+        known,
+    })
 }
 
 /// Uses the link up: it creates the user, sets the new password, or adds an existing user to a
 /// project. Returns the user and a new session, or no session if the user needs a second factor.
+/// `agent` is the browser's `User-Agent`.
 pub async fn accept_link(
     app: &App,
-    token: &str,
-    form: LinkForm<'_>,
+    form: &dto::AcceptLink,
+    from: IpAddr,
+    agent: &str,
 ) -> Result<(User, Option<(UserSession, Secret)>)> {
-    let link =
-        credentials::working_link(&mut *app.store.read().await?, &tokens::hash(token), app.now())
-            .await?
-            .ok_or_else(link_used_error)?;
+    let token_hash = tokens::hash(&form.token);
+    let link = credentials::working_link(&mut *app.store.read().await?, &token_hash, app.now())
+        .await?
+        .ok_or_else(link_used_error)?;
     // The other links come from administrators, and are the way in if the identity provider fails.
     if link.kind == LinkKind::Invitation {
         sso::require_passwords_allowed(app).await?;
@@ -227,16 +264,16 @@ pub async fn accept_link(
     };
     // An invited user who exists enters the current password. Everybody else chooses a new one.
     if let Some((user, hash)) = &existing_user {
-        if !passwords::verify(form.password, Some(hash)).await? || user.disabled_at.is_some() {
+        if !passwords::verify(&form.password, Some(hash)).await? || user.disabled_at.is_some() {
             return Err(invalid_credentials_error());
         }
     } else {
-        validate_new_password(app, &link, &form).await?;
+        validate_new_password(app, &link, form).await?;
     }
     let hash = if existing_user.is_some() {
         String::new()
     } else {
-        passwords::hash(form.password).await?
+        passwords::hash(&form.password).await?
     };
     let mut tx = app.store.begin_write().await?;
     // If the link is used twice at the same time, the second one fails.
@@ -246,7 +283,7 @@ pub async fn accept_link(
     let user = match (link.kind, existing_user) {
         (LinkKind::Invitation, Some((user, _))) => user,
         (LinkKind::Password, _) => reset_password(&mut tx, &link, &hash).await?,
-        _ => create_user(app, &mut tx, &link, &form, &hash).await?,
+        _ => create_user(app, &mut tx, &link, form, &hash).await?,
     };
     if link.kind == LinkKind::Password {
         sso::unlink(&mut tx, &user, app.now()).await?;
@@ -257,7 +294,7 @@ pub async fn accept_link(
             return Err(cannot_sign_in_error());
         }
         true => None,
-        false => Some(sessions::begin(app, &mut tx, &user.id, form.from, form.agent).await?),
+        false => Some(sessions::begin(app, &mut tx, &user.id, from, agent).await?),
     };
     store::commit(tx).await?;
     Ok((user, session))
@@ -265,25 +302,29 @@ pub async fn accept_link(
 
 /// Checks the new password against the name and the e-mail address of its user, who may not exist
 /// yet.
-async fn validate_new_password(app: &App, link: &OneTimeLink, form: &LinkForm<'_>) -> Result<()> {
+async fn validate_new_password(
+    app: &App,
+    link: &OneTimeLink,
+    form: &dto::AcceptLink,
+) -> Result<()> {
     let Some(id) = &link.user else {
-        let email = link.email.as_deref().or(form.email);
+        let email = link.email.as_deref().or(form.email.as_deref());
         return passwords::validate_new(
-            form.password,
-            form.name.unwrap_or_default(),
+            &form.password,
+            form.name.as_deref().unwrap_or_default(),
             email.unwrap_or_default(),
         )
         .await;
     };
     let user = store::users::get(&mut *app.store.read().await?, id).await?;
-    passwords::validate_new(form.password, &user.name, &user.email).await
+    passwords::validate_new(&form.password, &user.name, &user.email).await
 }
 
 async fn create_user(
     app: &App,
     tx: &mut Tx,
     link: &OneTimeLink,
-    form: &LinkForm<'_>,
+    form: &dto::AcceptLink,
     hash: &str,
 ) -> Result<User> {
     let needed = |field: &str| Error::invalid(field, "this field is required");
@@ -293,11 +334,11 @@ async fn create_user(
     // An invitation is valid for one e-mail address.
     let email = match &link.email {
         Some(email) => email.clone(),
-        None => user::parse_email(form.email.ok_or_else(|| needed("email"))?)?,
+        None => user::parse_email(form.email.as_deref().ok_or_else(|| needed("email"))?)?,
     };
     let user = User {
         id: UserId::new(),
-        name: user::parse_name(form.name.ok_or_else(|| needed("name"))?)?,
+        name: user::parse_name(form.name.as_deref().ok_or_else(|| needed("name"))?)?,
         email,
         administrator: link.kind == LinkKind::First,
         created_at: app.now(),

@@ -1,15 +1,17 @@
 //! Passwords, hashed with Argon2id. Each check needs 19 MiB of memory, so only two run at a time:
 //! many sign-in attempts must not use up the machine's memory.
 
+use crate::{App, requests::people::invalid_credentials_error};
 use argon2::{
     Argon2,
     password_hash::{PasswordHasher, PasswordVerifier, phc::PasswordHash},
 };
 use mainstay_identity::passwords::validate_strength;
 use mainstay_model::{
-    Error, ErrorCode, Result,
-    user::{self, MAX_PASSWORD_CHARS},
+    Error, ErrorCode, Result, UserId,
+    user::{self, MAX_PASSWORD_CHARS, User},
 };
+use mainstay_store as store;
 use std::time::Duration;
 use tokio::sync::{OnceCell, Semaphore};
 
@@ -71,6 +73,21 @@ pub async fn verify(password: &str, hash: Option<&str>) -> Result<bool> {
         Ok(Argon2::default().verify_password(password.as_bytes(), &hash).is_ok())
     });
     Ok(is_right.await?? && has_hash)
+}
+
+pub(super) async fn require_password(app: &App, id: &UserId, password: &str) -> Result<()> {
+    let hash = store::users::password(&mut *app.store.read().await?, id).await?;
+    if verify(password, Some(&hash)).await? { Ok(()) } else { Err(invalid_credentials_error()) }
+}
+
+/// Returns the user with this name and password. Fails for a disabled user too.
+pub(super) async fn user_with_password(app: &App, name: &str, password: &str) -> Result<User> {
+    let stored = store::users::named(&mut *app.store.read().await?, name).await?;
+    let is_right = verify(password, stored.as_ref().map(|(_, hash)| hash.as_str())).await?;
+    let (user, _) = stored
+        .filter(|(user, _)| is_right && user.disabled_at.is_none())
+        .ok_or_else(invalid_credentials_error)?;
+    Ok(user)
 }
 
 /// Runs `work` on a blocking thread when one of the permits is free. Fails if none is free in time.

@@ -2,11 +2,54 @@
 
 use crate::{
     Actor, App,
-    requests::{restores::recovery_keys, storages},
+    requests::{
+        call::{Call, Reply, Visitor, etag},
+        people::lookup,
+        restores::recovery_keys,
+        storages,
+    },
     services::restores::recovery_keys::PROJECT_KEY_SECRET,
 };
+use mainstay_api_types as dto;
 use mainstay_model::{Error, Name, ProjectId, Result, Role, Secret, project::Project};
 use mainstay_store as store;
+
+pub async fn list_projects(visitor: Visitor) -> Result<dto::List<dto::Project>> {
+    let actor = visitor.known()?;
+    let mut items = Vec::new();
+    for project in list(&visitor.app).await? {
+        if actor.can_see(&project.id) {
+            items.push(view(&visitor.app, &project).await?);
+        }
+    }
+    visitor.query.page(items, |project| &project.id)
+}
+
+pub async fn show_project(call: Call, _project: String) -> Result<Reply> {
+    let project = lookup::project_in_path(&call);
+    Reply::tagged(etag(project), view(&call.app, project).await?)
+}
+
+pub async fn create_project(call: Call, request: dto::CreateProject) -> Result<dto::Project> {
+    let project = create(&call.app, &call.actor, &request.name).await?;
+    call.on("project", project.id.as_str(), project.name.as_str());
+    view(&call.app, &project).await
+}
+
+async fn view(app: &App, project: &Project) -> Result<dto::Project> {
+    let exported_at = app.stored_value(&export_marker_key(&project.id)).await?;
+    Ok(dto::Project {
+        id: project.id.to_string(),
+        name: project.name.to_string(),
+        created_at: project.created_at,
+        recovery_key_exported: exported_at.is_some(),
+    })
+}
+
+/// Returns the store's key for the time at which the project's recovery key was exported.
+pub(crate) fn export_marker_key(project: &ProjectId) -> String {
+    format!("recovery_key_exported/{project}")
+}
 
 /// Creates the project `default` and its recovery key, unless they exist.
 pub(crate) async fn ensure_default(app: &App) -> Result<()> {

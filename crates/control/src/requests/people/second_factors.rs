@@ -7,9 +7,13 @@
 use crate::{
     App,
     app::SignedInUser,
-    requests::people::{invalid_credentials_error, passwords, users},
+    requests::{
+        call::{Call, Visitor},
+        people::{lookup, passwords},
+    },
     services::people::sso,
 };
+use mainstay_api_types as dto;
 use mainstay_identity::{
     second_factor::{SecondFactor, Setup},
     totp,
@@ -24,38 +28,14 @@ const SECRET_KIND: &str = "second_factor";
 /// The key exists while every password needs a second factor.
 const REQUIRED_KEY: &str = "second_factor_required";
 
-#[derive(Debug, Clone)]
-pub struct Status {
-    pub enabled: bool,
-    pub required: bool,
-    pub has_password: bool,
-    pub recovery_codes_left: usize,
-}
-
-#[derive(Debug, Clone)]
-pub struct Policy {
-    pub required: bool,
-    /// The users who have a password and no second factor.
-    pub without: Vec<User>,
-}
-
-/// What an authenticator app needs.
-#[derive(Debug, Clone)]
-pub struct Enrolment {
-    pub setup: Setup,
-    pub uri: Secret,
-    pub qr_svg: Secret,
-}
-
-pub async fn status(app: &App, user: &UserId) -> Result<Status> {
-    let mut conn = app.store.read().await?;
-    let factor = load(app, &mut conn, user).await?;
-    let required = is_required(&mut conn).await?;
-    let has_password = passwords::is_set(&store::users::password(&mut conn, user).await?);
-    Ok(Status {
+pub async fn show_second_factor(visitor: Visitor) -> Result<dto::SecondFactor> {
+    let user = visitor.person()?.user_id();
+    let mut conn = visitor.app.store.read().await?;
+    let factor = load(&visitor.app, &mut conn, user).await?;
+    Ok(dto::SecondFactor {
         enabled: factor.is_enabled(),
-        required,
-        has_password,
+        required: is_required(&mut conn).await?,
+        has_password: passwords::is_set(&store::users::password(&mut conn, user).await?),
         recovery_codes_left: factor.recovery_codes_left(),
     })
 }
@@ -89,14 +69,12 @@ pub(super) async fn verify_at_sign_in(
 
 /// Begins to set up a second factor for a user who gets no session without one. The next sign-in
 /// with a code confirms it.
-pub async fn set_up_at_sign_in(app: &App, name: &str, password: &str) -> Result<Enrolment> {
+pub async fn set_up_at_sign_in(
+    app: &App,
+    request: &dto::SetUpAtSignIn,
+) -> Result<dto::SecondFactorSetup> {
     sso::require_passwords_allowed(app).await?;
-    let user_row = store::users::named(&mut *app.store.read().await?, name).await?;
-    let is_right =
-        passwords::verify(password, user_row.as_ref().map(|(_, hash)| hash.as_str())).await?;
-    let (user, _) = user_row
-        .filter(|(user, _)| is_right && user.disabled_at.is_none())
-        .ok_or_else(invalid_credentials_error)?;
+    let user = passwords::user_with_password(app, &request.user, &request.password).await?;
     let mut tx = app.store.begin_write().await?;
     let mut factor = load(app, &mut tx, &user.id).await?;
     if factor.is_enabled() || !is_required(&mut tx).await? {
@@ -116,10 +94,10 @@ pub async fn set_up_at_sign_in(app: &App, name: &str, password: &str) -> Result<
 pub async fn set_up(
     app: &App,
     user: &User,
-    password: &str,
-    code: Option<&str>,
-) -> Result<Enrolment> {
-    users::require_password(app, &user.id, password).await?;
+    request: &dto::ChangeSecondFactor,
+) -> Result<dto::SecondFactorSetup> {
+    passwords::require_password(app, &user.id, &request.password).await?;
+    let code = request.code.as_deref();
     let mut tx = app.store.begin_write().await?;
     let mut factor = load(app, &mut tx, &user.id).await?;
     // A refusal is returned only after the commit, so that a wrong code is counted.
@@ -131,7 +109,7 @@ pub async fn set_up(
 
 /// Puts the new second factor in force if the code is right. It ends the user's other sessions,
 /// which began without this second factor, and returns how many there were.
-pub async fn confirm(app: &App, person: &SignedInUser, code: &str) -> Result<u64> {
+pub async fn confirm(app: &App, person: &SignedInUser, code: &str) -> Result<dto::SessionsEnded> {
     let user = person.user_id();
     let mut tx = app.store.begin_write().await?;
     let mut factor = load(app, &mut tx, user).await?;
@@ -143,11 +121,11 @@ pub async fn confirm(app: &App, person: &SignedInUser, code: &str) -> Result<u64
         0
     };
     store::commit(tx).await?;
-    verdict.map(|_| ended)
+    verdict.map(|_| dto::SessionsEnded { ended })
 }
 
-pub async fn disable(app: &App, user: &UserId, password: &str, code: Option<&str>) -> Result<()> {
-    users::require_password(app, user, password).await?;
+pub async fn disable(app: &App, user: &UserId, request: &dto::ChangeSecondFactor) -> Result<()> {
+    passwords::require_password(app, user, &request.password).await?;
     let mut tx = app.store.begin_write().await?;
     if is_required(&mut tx).await? {
         let why =
@@ -155,7 +133,7 @@ pub async fn disable(app: &App, user: &UserId, password: &str, code: Option<&str
         return Err(Error::conflict(ErrorCode::SecondFactorRequired, why));
     }
     let mut factor = load(app, &mut tx, user).await?;
-    let verdict = verify_if_enabled(app, &mut factor, code);
+    let verdict = verify_if_enabled(app, &mut factor, request.code.as_deref());
     match verdict {
         Ok(()) => delete(&mut tx, user).await?,
         Err(_) => save(app, &mut tx, user, &factor).await?,
@@ -175,28 +153,31 @@ pub(super) async fn require_code(app: &App, user: &UserId, code: Option<&str>) -
 }
 
 /// Deletes the second factor of a user who has lost the device and the recovery codes. The sessions
-/// end too, as one may be on that device. Returns how many have ended.
-pub async fn reset(app: &App, user: &UserId) -> Result<u64> {
-    let mut tx = app.store.begin_write().await?;
-    delete(&mut tx, user).await?;
-    let ended = store::sessions::end_of_user(&mut tx, user, None).await?;
+/// end too, as one may be on that device.
+pub async fn reset_second_factor(call: Call, id: String) -> Result<dto::SessionsEnded> {
+    let user = lookup::audited_user(&call, &id).await?;
+    let mut tx = call.app.store.begin_write().await?;
+    delete(&mut tx, &user.id).await?;
+    let ended = store::sessions::end_of_user(&mut tx, &user.id, None).await?;
     store::commit(tx).await?;
-    Ok(ended)
+    Ok(dto::SessionsEnded { ended })
 }
 
-pub async fn policy(app: &App) -> Result<Policy> {
-    let mut conn = app.store.read().await?;
+pub async fn show_second_factor_policy(call: Call) -> Result<dto::SecondFactorPolicy> {
+    let mut conn = call.app.store.read().await?;
     let required = is_required(&mut conn).await?;
-    let without = users_without(app, &mut conn).await?;
-    Ok(Policy { required, without })
+    Ok(policy_view(required, users_without(&call.app, &mut conn).await?))
 }
 
 /// Sets whether every password needs a second factor. When the requirement begins, all who could
 /// have signed in with a password alone are signed out.
-pub async fn set_required(app: &App, required: bool) -> Result<Policy> {
-    let mut tx = app.store.begin_write().await?;
-    let without = users_without(app, &mut tx).await?;
-    if !required {
+pub async fn set_second_factor_policy(
+    call: Call,
+    request: dto::SetSecondFactorPolicy,
+) -> Result<dto::SecondFactorPolicy> {
+    let mut tx = call.app.store.begin_write().await?;
+    let without = users_without(&call.app, &mut tx).await?;
+    if !request.required {
         store::kv::delete(&mut tx, REQUIRED_KEY).await?;
     } else if !is_required(&mut tx).await? {
         store::kv::put(&mut tx, REQUIRED_KEY, "true").await?;
@@ -205,10 +186,16 @@ pub async fn set_required(app: &App, required: bool) -> Result<Policy> {
         }
     }
     store::commit(tx).await?;
-    Ok(Policy { required, without })
+    Ok(policy_view(request.required, without))
 }
 
-async fn users_without(app: &App, conn: &mut Tx) -> Result<Vec<User>> {
+fn policy_view(required: bool, without: Vec<User>) -> dto::SecondFactorPolicy {
+    let users_without = without.into_iter().map(|user| user.name).collect();
+    dto::SecondFactorPolicy { required, users_without }
+}
+
+/// The users who have a password and no second factor.
+pub(crate) async fn users_without(app: &App, conn: &mut Tx) -> Result<Vec<User>> {
     let mut without = Vec::new();
     for user in store::users::list(conn).await? {
         let has_password = passwords::is_set(&store::users::password(conn, &user.id).await?);
@@ -227,11 +214,17 @@ fn verify_if_enabled(app: &App, factor: &mut SecondFactor, code: Option<&str>) -
     factor.check(code, app.now()).map(drop)
 }
 
-async fn enrolment(app: &App, user: &User, setup: Setup) -> Result<Enrolment> {
+/// Returns what an authenticator app needs.
+async fn enrolment(app: &App, user: &User, setup: Setup) -> Result<dto::SecondFactorSetup> {
     let host = app.first_host_description().await.map(|first| first.host_name).unwrap_or_default();
     let uri = totp::uri(&setup.secret, &host, &user.email)?;
-    let qr_svg = totp::qr_svg(&uri)?;
-    Ok(Enrolment { setup, uri, qr_svg })
+    Ok(dto::SecondFactorSetup {
+        secret: setup.secret.reveal().into(),
+        uri: uri.reveal().into(),
+        qr_svg: totp::qr_svg(&uri)?.reveal().into(),
+        recovery_codes: setup.recovery_codes.iter().map(|code| code.reveal().into()).collect(),
+        expires_at: setup.expires_at,
+    })
 }
 
 pub(crate) async fn is_required(conn: &mut Tx) -> Result<bool> {

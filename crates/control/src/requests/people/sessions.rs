@@ -3,13 +3,17 @@
 use crate::{
     Actor, App,
     app::SignedInUser,
-    requests::people::{
-        invalid_credentials_error, passwords,
-        second_factors::{self, CodeKind},
-        tokens,
+    requests::{
+        call::Visitor,
+        people::{
+            passwords,
+            second_factors::{self, CodeKind},
+            tokens,
+        },
     },
     services::people::{credentials, sso},
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
     Error, ErrorCode, ErrorKind, Result, Role, Secret, SessionId, Time, UserId,
     user::{User, UserSession},
@@ -30,19 +34,13 @@ const MAX_USER_AGENT_CHARS: usize = 200;
 /// `User-Agent`.
 pub async fn sign_in(
     app: &App,
-    name: &str,
-    password: &str,
-    code: Option<&str>,
+    request: &dto::SignIn,
     from: IpAddr,
     agent: &str,
 ) -> Result<((User, UserSession, Secret), Option<CodeKind>)> {
     sso::require_passwords_allowed(app).await?;
-    let stored = store::users::named(&mut *app.store.read().await?, name).await?;
-    let is_right =
-        passwords::verify(password, stored.as_ref().map(|(_, hash)| hash.as_str())).await?;
-    let (user, _) = stored
-        .filter(|(user, _)| is_right && user.disabled_at.is_none())
-        .ok_or_else(invalid_credentials_error)?;
+    let user = passwords::user_with_password(app, &request.user, &request.password).await?;
+    let code = request.code.as_deref();
     let mut tx = app.store.begin_write().await?;
     let proof = match second_factors::verify_at_sign_in(app, &mut tx, &user.id, code).await? {
         Ok(proof) => proof,
@@ -160,27 +158,48 @@ pub async fn touch_session(app: &App, session: &SessionId) -> Result<()> {
 }
 
 /// Active sessions, newest first.
-pub async fn list_sessions(app: &App, user: &UserId) -> Result<Vec<UserSession>> {
-    let all = store::sessions::of_user(&mut *app.store.read().await?, user).await?;
-    Ok(all.into_iter().filter(|s| is_active(s, app.now())).collect())
+pub async fn list_sessions(visitor: Visitor) -> Result<dto::List<dto::Session>> {
+    let app = &visitor.app;
+    let person = visitor.person()?;
+    let all = store::sessions::of_user(&mut *app.store.read().await?, person.user_id()).await?;
+    let active = all.iter().filter(|session| is_active(session, app.now()));
+    let items: Vec<_> = active.map(|session| view(session, person)).collect();
+    visitor.query.page(items, |item| &item.id)
 }
 
-/// Ends a session of the user.
-pub async fn end_session(app: &App, user: &UserId, id: &SessionId) -> Result<()> {
-    let mut tx = app.store.begin_write().await?;
-    match store::sessions::get(&mut tx, id).await? {
-        Some(stored) if &stored.user == user => store::sessions::end(&mut tx, id).await?,
+pub(super) fn view(session: &UserSession, person: &SignedInUser) -> dto::Session {
+    dto::Session {
+        id: session.id.to_string(),
+        current: session.id == person.session.id,
+        address: session.from.clone(),
+        browser: session.user_agent.clone(),
+        created_at: session.created_at,
+        last_seen_at: session.last_seen_at,
+        expires_at: session.expires_at,
+        idle_until: session.last_seen_at.plus_seconds(SESSION_IDLE_SECONDS),
+    }
+}
+
+pub async fn end_session(visitor: Visitor, id: String) -> Result<()> {
+    let person = visitor.audited_person()?;
+    let id = SessionId::parse(&id).ok_or_else(|| Error::not_found("session", &id))?;
+    let mut tx = visitor.app.store.begin_write().await?;
+    match store::sessions::get(&mut tx, &id).await? {
+        Some(stored) if &stored.user == person.user_id() => {
+            store::sessions::end(&mut tx, &id).await?
+        }
         _ => return Err(Error::not_found("session", id.as_str())),
     }
     store::commit(tx).await
 }
 
-/// Ends all sessions of the user except `kept`, and returns how many they were.
-pub async fn end_other_sessions(app: &App, user: &UserId, kept: Option<&SessionId>) -> Result<u64> {
-    let mut tx = app.store.begin_write().await?;
-    let ended = store::sessions::end_of_user(&mut tx, user, kept).await?;
+pub async fn end_other_sessions(visitor: Visitor) -> Result<dto::SessionsEnded> {
+    let person = visitor.audited_person()?;
+    let mut tx = visitor.app.store.begin_write().await?;
+    let ended =
+        store::sessions::end_of_user(&mut tx, person.user_id(), Some(person.session_id())).await?;
     store::commit(tx).await?;
-    Ok(ended)
+    Ok(dto::SessionsEnded { ended })
 }
 
 /// Deletes sessions that have ended, and one-time links that have expired.

@@ -1,15 +1,37 @@
 //! The linked accounts and their rights, for the lists of users and members.
 
-use crate::{App, services::people::sso};
+use crate::{
+    App,
+    requests::call::{Call, Visitor},
+    services::people::sso,
+};
+use mainstay_api_types as dto;
 use mainstay_model::{
-    Project, ProjectId, Result, Role, UserId,
+    Project, ProjectId, Result, Role,
     sso::{LinkedAccount, UserRights},
     user::User,
 };
 use mainstay_store as store;
 use mainstay_store::members::Member;
 
-pub async fn list(app: &App) -> Result<Vec<(User, LinkedAccount)>> {
+pub async fn list_sso_accounts(call: Call) -> Result<dto::List<dto::SsoAccount>> {
+    let view = |(user, account): (User, LinkedAccount)| dto::SsoAccount {
+        access_until: account
+            .confirmed_until()
+            .filter(|until| call.app.now() < *until && user.disabled_at.is_none()),
+        id: user.id.to_string(),
+        name: user.name,
+        issuer: account.issuer,
+        subject: account.subject,
+        groups: account.groups,
+        confirmed_at: account.confirmed_at,
+        problem: account.problem,
+    };
+    let items: Vec<_> = list(&call.app).await?.into_iter().map(view).collect();
+    call.query.page(items, |account| &account.id)
+}
+
+async fn list(app: &App) -> Result<Vec<(User, LinkedAccount)>> {
     let mut conn = app.store.read().await?;
     let mut all = Vec::new();
     for account in store::sso::accounts(&mut conn).await? {
@@ -18,22 +40,32 @@ pub async fn list(app: &App) -> Result<Vec<(User, LinkedAccount)>> {
     Ok(all)
 }
 
-pub async fn is_linked(app: &App, user: &UserId) -> Result<bool> {
-    Ok(store::sso::account(&mut *app.store.read().await?, user).await?.is_some())
+pub async fn show_sso_link(visitor: Visitor) -> Result<dto::SsoLink> {
+    let user = visitor.person()?.user_id();
+    let account = store::sso::account(&mut *visitor.app.store.read().await?, user).await?;
+    Ok(dto::SsoLink { linked: account.is_some() })
 }
 
 /// Whether the user is an administrator, and the user's roles: those given by hand and those of the
 /// last known groups.
-pub async fn all_rights(app: &App, user: &User) -> Result<(bool, Vec<(Project, Role)>)> {
+pub async fn all_rights(app: &App, user: &User) -> Result<(bool, Vec<dto::ProjectRole>)> {
     let mut conn = app.store.read().await?;
     let account = store::sso::account(&mut conn, &user.id).await?;
     let UserRights { administrator, roles } =
         sso::rights_with(&mut conn, user, account.as_ref()).await?;
     let mut named = Vec::new();
     for (project, role) in roles {
-        named.push((store::projects::get(&mut conn, &project).await?, role));
+        named.push(project_role(&store::projects::get(&mut conn, &project).await?, role));
     }
     Ok((administrator, named))
+}
+
+pub(super) fn project_role(project: &Project, role: Role) -> dto::ProjectRole {
+    dto::ProjectRole {
+        project_id: project.id.to_string(),
+        project: project.name.to_string(),
+        role: role.into(),
+    }
 }
 
 /// The users whose last known groups give them a role in the project.

@@ -1,11 +1,20 @@
 //! The single sign-on settings: the identity provider, the mappings of its groups, and whether it
 //! is required.
 
-use crate::{App, app::require_confirmation, services::people::sso};
+use crate::{
+    App,
+    app::require_confirmation,
+    requests::{
+        call::{Call, Visitor},
+        people::lookup,
+    },
+    services::people::{projects, sso},
+};
+use mainstay_api_types as dto;
 use mainstay_model::{
-    Error, ErrorCode, ErrorKind, ProjectId, Result, Secret,
+    Error, ErrorCode, ErrorKind, ProjectId, Result,
     error::sanitize,
-    sso::{GroupMapping, SsoSettings},
+    sso::{GroupGrant, GroupMapping, SsoSettings},
 };
 use mainstay_operations::Tx;
 use mainstay_store as store;
@@ -14,27 +23,68 @@ const MAPPINGS_MAX: usize = 500;
 const TEXT_MAX: usize = 255;
 const SCOPES_MAX: usize = 20;
 
-/// `None` changes nothing.
-#[derive(Debug, Clone, Default)]
-pub struct ProviderChange {
-    pub name: Option<String>,
-    pub issuer: Option<String>,
-    pub client_id: Option<String>,
-    pub client_secret: Option<Secret>,
-    /// Without any, Mainstay chooses from those that the provider offers.
-    pub scopes: Option<Vec<String>>,
-    pub groups_claim: Option<String>,
-    /// An empty text removes the certificates.
-    pub ca: Option<String>,
+/// The page of the dashboard to which the identity provider sends the browser.
+pub fn redirect_uri(base_url: &str) -> String {
+    format!("{base_url}/sign-in/sso")
 }
 
-pub async fn get(app: &App) -> Result<Option<SsoSettings>> {
+pub async fn show_sso(call: Call) -> Result<dto::Sso> {
+    let mut view = dto::Sso {
+        redirect_uri: redirect_uri(&call.base_url),
+        provider: None,
+        required: false,
+        mappings: vec![],
+    };
+    if let Some(settings) = get(&call.app).await? {
+        for mapping in settings.mappings {
+            view.mappings.push(mapping_view(&call.app, mapping).await?);
+        }
+        view.required = settings.required;
+        view.provider = Some(dto::SsoProvider {
+            name: settings.name,
+            issuer: settings.issuer,
+            client_id: settings.client_id,
+            scopes: settings.scopes,
+            groups_claim: settings.groups_claim,
+            ca: settings.ca,
+        });
+    }
+    Ok(view)
+}
+
+async fn mapping_view(app: &App, mapping: GroupMapping) -> Result<dto::SsoMapping> {
+    let GroupGrant::Member { project, role } = mapping.grant else {
+        return Ok(dto::SsoMapping {
+            group: mapping.group,
+            project: None,
+            role: None,
+            administrator: true,
+        });
+    };
+    let project = projects::resolve(app, project.as_str()).await?;
+    Ok(dto::SsoMapping {
+        group: mapping.group,
+        project: Some(project.name.to_string()),
+        role: Some(role.into()),
+        administrator: false,
+    })
+}
+
+/// Tells the sign-in page whether there is single sign-on, and whether it is required.
+pub async fn show_sso_offer(visitor: Visitor) -> Result<dto::SsoOffer> {
+    let settings = get(&visitor.app).await?;
+    let required = settings.as_ref().is_some_and(|settings| settings.required);
+    Ok(dto::SsoOffer { name: settings.map(|settings| settings.name), required })
+}
+
+async fn get(app: &App) -> Result<Option<SsoSettings>> {
     store::sso::settings(&mut *app.store.read().await?).await
 }
 
 /// Saves the provider if its configuration can be read from the issuer. Another issuer or client
 /// suspends all linked accounts.
-pub async fn set_provider(app: &App, change: ProviderChange) -> Result<()> {
+pub async fn set_sso(call: Call, change: dto::SetSso) -> Result<dto::Sso> {
+    let app = &call.app;
     let before = get(app).await?;
     let mut after = apply_change(before.as_ref(), &change)?;
     let is_new_client = before
@@ -74,7 +124,8 @@ pub async fn set_provider(app: &App, change: ProviderChange) -> Result<()> {
     }
     store::sso::put_settings(&mut tx, &after).await?;
     store::sso::put_client_secret(&mut tx, app.store.sealer(), &secret).await?;
-    store::commit(tx).await
+    store::commit(tx).await?;
+    show_sso(call).await
 }
 
 /// Reports a provider that cannot be reached as a mistake in the field `issuer`.
@@ -82,7 +133,7 @@ fn as_invalid_issuer(e: Error) -> Error {
     if e.is_transient() { Error::invalid("issuer", &e).with_code(e.code) } else { e }
 }
 
-fn apply_change(before: Option<&SsoSettings>, change: &ProviderChange) -> Result<SsoSettings> {
+fn apply_change(before: Option<&SsoSettings>, change: &dto::SetSso) -> Result<SsoSettings> {
     let mut settings = before.cloned().unwrap_or_else(|| SsoSettings {
         name: "SSO".into(),
         issuer: String::new(),
@@ -149,14 +200,13 @@ async fn suspend_all(app: &App, tx: &mut Tx, why: &str) -> Result<()> {
     Ok(())
 }
 
-/// Removes single sign-on, and suspends all linked accounts. `typed` is the provider's name, as the
-/// confirmation. The accounts stay linked, so that they work again if the same issuer is set up
-/// again.
-pub async fn remove(app: &App, typed: Option<&str>) -> Result<()> {
-    let mut tx = app.store.begin_write().await?;
+/// Removes single sign-on, and suspends all linked accounts. The accounts stay linked, so that they
+/// work again if the same issuer is set up again.
+pub async fn remove_sso(call: Call, request: dto::Confirm) -> Result<()> {
+    let mut tx = call.app.store.begin_write().await?;
     let settings = sso::settings(&mut tx).await?;
-    require_confirmation(typed, &settings.name)?;
-    suspend_all(app, &mut tx, "single sign-on was removed").await?;
+    require_confirmation(request.confirm.as_deref(), &settings.name)?;
+    suspend_all(&call.app, &mut tx, "single sign-on was removed").await?;
     store::sso::delete_settings(&mut tx).await?;
     store::commit(tx).await
 }
@@ -164,7 +214,9 @@ pub async fn remove(app: &App, typed: Option<&str>) -> Result<()> {
 /// Sets whether single sign-on is required. Requiring it signs out every user without a linked
 /// account, and fails unless an administrator has one. Neither direction asks the provider, which
 /// may be down.
-pub async fn set_required(app: &App, required: bool) -> Result<()> {
+pub async fn require_sso(call: Call, request: dto::RequireSso) -> Result<dto::Sso> {
+    let app = &call.app;
+    let required = request.required;
     let mut tx = app.store.begin_write().await?;
     let settings = sso::settings(&mut tx).await?;
     if required && !settings.required {
@@ -187,15 +239,22 @@ pub async fn set_required(app: &App, required: bool) -> Result<()> {
         }
     }
     store::sso::put_settings(&mut tx, &SsoSettings { required, ..settings }).await?;
-    store::commit(tx).await
+    store::commit(tx).await?;
+    show_sso(call).await
 }
 
 /// Maps a group of the provider to a role. It replaces the role that the group had in the same
 /// project.
-pub async fn map_group(app: &App, mapping: GroupMapping) -> Result<()> {
-    let mapping =
-        GroupMapping { group: parse_line("group", &mapping.group)?, grant: mapping.grant };
-    let mut tx = app.store.begin_write().await?;
+pub async fn map_sso_group(call: Call, request: dto::MapGroup) -> Result<dto::Sso> {
+    let grant = match mapped_project(&call, &request).await? {
+        Some(project) => GroupGrant::Member {
+            project,
+            role: request.role.ok_or_else(|| Error::invalid("role", "this field is required"))?,
+        },
+        None => GroupGrant::Administrator,
+    };
+    let mapping = GroupMapping { group: parse_line("group", &request.group)?, grant };
+    let mut tx = call.app.store.begin_write().await?;
     let mut settings = sso::settings(&mut tx).await?;
     settings
         .mappings
@@ -208,26 +267,42 @@ pub async fn map_group(app: &App, mapping: GroupMapping) -> Result<()> {
     }
     settings.mappings.push(mapping);
     store::sso::put_settings(&mut tx, &settings).await?;
-    store::commit(tx).await
+    store::commit(tx).await?;
+    show_sso(call).await
 }
 
 /// Removes the group's mapping in this project or, without a project, its mapping to administrator.
-pub async fn unmap_group(app: &App, group: &str, project: Option<&ProjectId>) -> Result<()> {
-    let mut tx = app.store.begin_write().await?;
+pub async fn unmap_sso_group(call: Call, request: dto::MapGroup) -> Result<dto::Sso> {
+    let project = mapped_project(&call, &request).await?;
+    let mut tx = call.app.store.begin_write().await?;
     let mut settings = sso::settings(&mut tx).await?;
     let Some(at) = settings
         .mappings
         .iter()
-        .position(|old| old.group == group && old.grant.project() == project)
+        .position(|old| old.group == request.group && old.grant.project() == project.as_ref())
     else {
         let target = if project.is_some() { "a role in this project" } else { "administrator" };
         let why = format!(
             "the group \"{}\" is not mapped to {target}; `mainstay sso show` lists the mappings",
-            sanitize(group)
+            sanitize(&request.group)
         );
         return Err(Error::new(ErrorKind::NotFound, ErrorCode::NotFound, why));
     };
     settings.mappings.remove(at);
     store::sso::put_settings(&mut tx, &settings).await?;
-    store::commit(tx).await
+    store::commit(tx).await?;
+    show_sso(call).await
+}
+
+/// Returns the project that a group of the identity provider is mapped to, or `None` if its members
+/// become administrators.
+async fn mapped_project(call: &Call, mapping: &dto::MapGroup) -> Result<Option<ProjectId>> {
+    match (&mapping.project, mapping.administrator) {
+        (Some(name), false) => {
+            let project = lookup::visible_project(&call.app, &call.actor, name).await;
+            Ok(Some(project.map_err(|e| e.with_field("project"))?.id))
+        }
+        (None, true) if mapping.role.is_none() => Ok(None),
+        _ => Err(Error::invalid("project", "give either a project and a role, or administrator")),
+    }
 }

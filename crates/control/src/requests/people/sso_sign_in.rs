@@ -6,7 +6,11 @@
 use crate::{
     App,
     app::SignedInUser,
-    requests::people::{links, passwords::NO_PASSWORD, second_factors, sessions, tokens, users},
+    requests::people::{
+        links,
+        passwords::{self, NO_PASSWORD},
+        second_factors, sessions, tokens,
+    },
     services::people::{credentials, sso},
 };
 use mainstay_identity::oidc::{self, Authorization, Identity};
@@ -86,7 +90,7 @@ pub async fn link_purpose(
     code: Option<&str>,
 ) -> Result<Purpose> {
     require_not_linked(&mut *app.store.read().await?, &person.user).await?;
-    users::require_password(app, person.user_id(), password.reveal()).await?;
+    passwords::require_password(app, person.user_id(), password.reveal()).await?;
     second_factors::require_code(app, person.user_id(), code).await?;
     Ok(Purpose::Link(person.session_id().clone()))
 }

@@ -4,16 +4,23 @@
 //! The test starts on the command line and ends in any browser, so the store keeps it, not a
 //! cookie. There is one test at a time.
 
-use crate::{App, requests::people::sso_sign_in::PENDING_SECONDS, services::people::sso};
+use crate::{
+    App,
+    requests::{
+        call::Call,
+        people::{sso_settings::redirect_uri, sso_sign_in::PENDING_SECONDS},
+    },
+    services::people::sso,
+};
+use mainstay_api_types as dto;
 use mainstay_identity::oidc::{self, Authorization, Identity, IdentityProvider};
 use mainstay_model::{
-    ActionKind, Error, ErrorCode, ErrorKind, Result, Role, Secret, Time,
+    ActionKind, Error, ErrorCode, ErrorKind, Result, Secret, Time,
     sso::{CHECK_SECONDS, CONFIRMATION_HOURS, SsoSettings},
 };
 use mainstay_operations::Tx;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
 /// The dashboard tells a test from a sign-in by this start of the parameter `state`. A random state
@@ -22,36 +29,22 @@ const STATE_PREFIX: &str = "test.";
 
 /// A test sign-in, from its start to its outcome.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Trial {
-    pub id: String,
+struct Trial {
+    id: String,
     /// Where the person signs in.
-    pub url: String,
-    pub expires_at: Time,
+    url: String,
+    expires_at: Time,
     /// `None` until the browser has come back.
-    pub outcome: Option<Result<Report>>,
+    outcome: Option<Result<dto::SsoTestReport>>,
     authorization: Authorization,
     issuer: String,
 }
 
-/// What the provider said about the person, and what follows from it.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Report {
-    /// The name of the user who is linked to the person.
-    pub user: Option<String>,
-    pub claims: Map<String, Value>,
-    pub groups: Vec<String>,
-    pub administrator: bool,
-    /// The mapped role in each project, by the project's name.
-    pub roles: BTreeMap<String, Role>,
-    /// How long the person would keep access after the provider withdraws it.
-    pub withdrawal_seconds: i64,
-    pub problems: Vec<String>,
-}
-
 /// Starts a test, which replaces the last one.
-pub async fn start(app: &App, redirect_uri: &str) -> Result<Trial> {
+pub async fn start_sso_test(call: Call) -> Result<dto::SsoTest> {
+    let app = &call.app;
     let (settings, provider) = sso::provider(app).await?;
-    let (url, authorization) = provider.authorize(redirect_uri, STATE_PREFIX)?;
+    let (url, authorization) = provider.authorize(&redirect_uri(&call.base_url), STATE_PREFIX)?;
     let trial = Trial {
         id: Secret::generate(16, rand::random::<u8>).reveal().to_string(),
         url,
@@ -63,11 +56,12 @@ pub async fn start(app: &App, redirect_uri: &str) -> Result<Trial> {
     let mut tx = app.store.begin_write().await?;
     save(app, &mut tx, &trial).await?;
     store::commit(tx).await?;
-    Ok(trial)
+    Ok(view(trial))
 }
 
 /// Returns the test with this ID. One that nobody has finished in time is returned as failed.
-pub async fn get(app: &App, id: &str) -> Result<Trial> {
+pub async fn show_sso_test(call: Call, id: String) -> Result<dto::SsoTest> {
+    let app = &call.app;
     let last = load(app, &mut *app.store.read().await?).await?;
     let mut trial = last.filter(|trial| trial.id == id).ok_or_else(|| {
         let why = "there is no such test of single sign-on; a later one may have replaced it";
@@ -79,21 +73,26 @@ pub async fn get(app: &App, id: &str) -> Result<Trial> {
             PENDING_SECONDS / 60
         ))));
     }
-    Ok(trial)
+    Ok(view(trial))
+}
+
+fn view(trial: Trial) -> dto::SsoTest {
+    let (report, error) = match trial.outcome {
+        None => (None, None),
+        Some(Ok(report)) => (Some(report), None),
+        Some(Err(e)) => (None, Some(e.message)),
+    };
+    dto::SsoTest { id: trial.id, url: trial.url, expires_at: trial.expires_at, report, error }
 }
 
 /// Ends the test when the browser comes back, and stores the outcome, also if the sign-in fails.
 /// The browser learns nothing about the person.
-pub async fn finish(
-    app: &App,
-    state: &str,
-    code: Option<&Secret>,
-    error: Option<&str>,
-) -> Result<()> {
+pub async fn finish(app: &App, request: &dto::FinishSso) -> Result<()> {
+    let dto::FinishSso { state, code, error } = request;
     let trial = open_trial(app, &mut *app.store.read().await?, state).await?;
     let outcome = match code {
         Some(code) => sign_in(app, &trial, code).await,
-        None => Err(oidc::refused_by_provider(error.unwrap_or("it sent no code"))),
+        None => Err(oidc::refused_by_provider(error.as_deref().unwrap_or("it sent no code"))),
     };
     let failure = outcome.as_ref().err().cloned();
     let mut tx = app.store.begin_write().await?;
@@ -105,7 +104,7 @@ pub async fn finish(
 }
 
 /// Exchanges the code for the person's identity, tries the refresh token, and reports on both.
-async fn sign_in(app: &App, trial: &Trial, code: &Secret) -> Result<Report> {
+async fn sign_in(app: &App, trial: &Trial, code: &Secret) -> Result<dto::SsoTestReport> {
     let (settings, provider) = sso::provider(app).await?;
     // The code of one provider is never sent to another one.
     if settings.issuer != trial.issuer {
@@ -146,7 +145,11 @@ async fn refresh(
 }
 
 /// The report of the sign-in alone.
-async fn new_report(tx: &mut Tx, settings: &SsoSettings, identity: &Identity) -> Result<Report> {
+async fn new_report(
+    tx: &mut Tx,
+    settings: &SsoSettings,
+    identity: &Identity,
+) -> Result<dto::SsoTestReport> {
     let rights = settings.rights_of_groups(&identity.groups);
     let mut problems = Vec::new();
     if identity.omits_groups {
@@ -164,9 +167,9 @@ async fn new_report(tx: &mut Tx, settings: &SsoSettings, identity: &Identity) ->
     let mut roles = BTreeMap::new();
     for (project, role) in &rights.roles {
         let project = store::projects::get(tx, project).await?;
-        roles.insert(project.name.to_string(), *role);
+        roles.insert(project.name.to_string(), (*role).into());
     }
-    Ok(Report {
+    Ok(dto::SsoTestReport {
         user: None,
         claims: identity.claims.clone(),
         groups: identity.groups.clone(),
@@ -179,7 +182,11 @@ async fn new_report(tx: &mut Tx, settings: &SsoSettings, identity: &Identity) ->
 
 /// Adds the result of the refresh to the report. `refreshed` is `None` if the provider issued no
 /// refresh token.
-fn note_refresh(report: &mut Report, settings: &SsoSettings, refreshed: Option<Result<Identity>>) {
+fn note_refresh(
+    report: &mut dto::SsoTestReport,
+    settings: &SsoSettings,
+    refreshed: Option<Result<Identity>>,
+) {
     match refreshed {
         None => report.problems.push(format!(
             "the provider issued no refresh token, so access ends only {CONFIRMATION_HOURS} hours after each sign-in; allow the scope offline_access there, and request it with `mainstay sso set --scopes`"

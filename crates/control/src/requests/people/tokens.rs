@@ -146,10 +146,6 @@ pub async fn authenticate(app: &App, token: &str, client_ip: Option<IpAddr>) -> 
     })
 }
 
-pub async fn list(app: &App) -> Result<Vec<TokenRow>> {
-    store::tokens::list(&mut *app.store.read().await?).await
-}
-
 /// Revokes the token, and the links that were created with it. The tokens that it has created stay
 /// with their creator, so that a token can create its own replacement.
 pub async fn revoke(app: &App, id: &TokenId) -> Result<()> {

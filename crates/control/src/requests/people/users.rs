@@ -2,55 +2,104 @@
 
 use crate::{
     App,
-    requests::people::{invalid_credentials_error, members, passwords},
+    requests::{
+        call::{Call, Plan},
+        people::{departures, lookup, members, second_factors, sso_accounts},
+    },
     services::people::credentials::{self, Loss},
 };
-use mainstay_model::{
-    Error, ErrorCode, ErrorKind, Result, SessionId, UserId,
-    user::{self, User},
-};
+use mainstay_api_types as dto;
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, UserId, user::User};
 use mainstay_operations::Tx;
 use mainstay_store as store;
-use serde_json::{Map, Value};
 
-/// What an administrator can change. `None` changes nothing.
-#[derive(Debug, Clone, Default)]
-pub struct UserChange {
-    pub administrator: Option<bool>,
-    pub disabled: Option<bool>,
-}
-
-impl UserChange {
-    /// The rights that the user loses by this change, if any.
-    pub fn loss(&self, user: &User) -> Option<Loss> {
-        if self.disabled == Some(true) {
-            return Some(Loss::Everything);
-        }
-        (user.administrator && self.administrator == Some(false)).then_some(Loss::Administrator)
+pub async fn list_users(call: Call) -> Result<dto::List<dto::User>> {
+    let mut items = Vec::new();
+    for user in lookup::all_users(&call.app).await? {
+        items.push(view(&call.app, user).await?);
     }
+    call.query.page(items, |user| &user.id)
 }
 
-/// What users can change about themselves.
-#[derive(Debug, Clone, Default)]
-pub struct Profile {
-    pub name: Option<String>,
-    pub email: Option<String>,
-    /// Needed to change the e-mail address, so that an unattended browser is not enough to take
-    /// over the account.
-    pub password: Option<String>,
-    pub preferences: Option<Map<String, Value>>,
+pub async fn show_user(call: Call, id: String) -> Result<dto::User> {
+    view(&call.app, lookup::audited_user(&call, &id).await?).await
 }
 
-pub async fn list_users(app: &App) -> Result<Vec<User>> {
-    store::users::list(&mut *app.store.read().await?).await
+pub async fn patch_user(call: Call, id: String, request: dto::PatchUser) -> Result<Plan> {
+    let user = lookup::audited_user(&call, &id).await?;
+    let change = format!("user {} will {}", user.name, describe_change(&request));
+    let loss = lost_rights(&request, &user);
+    let preview =
+        call.preview(departures::preview(&call.app, change, &user, loss.as_ref())).await?;
+    Ok(Plan::new(preview, async move {
+        view(&call.app, change_user(&call.app, &user.id, &request).await?).await
+    }))
 }
 
-pub async fn find_user(app: &App, named: &str) -> Result<User> {
-    list_users(app)
-        .await?
-        .into_iter()
-        .find(|u| members::matches_user(u, named))
-        .ok_or_else(|| Error::not_found("user", named))
+/// Deletes the user with the memberships, sessions and secrets, and revokes the user's tokens and
+/// links. The audit log keeps the name.
+pub async fn delete_user(call: Call, id: String, request: dto::Confirm) -> Result<Plan> {
+    let user = lookup::audited_user(&call, &id).await?;
+    // A dry run needs the name too.
+    if request.confirm.as_ref() != Some(&user.name) {
+        let message = format!("type the name \"{}\" to confirm", user.name);
+        return Err(Error::invalid("confirm", message).with_code(ErrorCode::ConfirmationMismatch));
+    }
+    let change =
+        format!("user {} will be deleted, with all sessions, memberships and tokens", user.name);
+    let preview = call
+        .preview(departures::preview(&call.app, change, &user, Some(&Loss::Everything)))
+        .await?;
+    Ok(Plan::new(preview, async move {
+        let mut tx = call.app.store.begin_write().await?;
+        let user = store::users::get(&mut tx, &user.id).await?;
+        require_other_administrator(&mut tx, &user).await?;
+        members::require_not_sole_owner(&mut tx, &user.id).await?;
+        credentials::end(&mut tx, &user, &Loss::Everything, call.app.now()).await?;
+        store::secrets::delete_owner(&mut tx, user.id.as_str()).await?;
+        store::users::delete(&mut tx, &user.id).await?;
+        store::commit(tx).await
+    }))
+}
+
+async fn view(app: &App, user: User) -> Result<dto::User> {
+    let (administrator, roles) = sso_accounts::all_rights(app, &user).await?;
+    let mut conn = app.store.read().await?;
+    let second_factor = second_factors::is_enabled(app.store.sealer(), &mut conn, &user.id).await?;
+    Ok(dto::User {
+        id: user.id.to_string(),
+        name: user.name,
+        email: user.email,
+        administrator,
+        second_factor,
+        created_at: user.created_at,
+        disabled_at: user.disabled_at,
+        last_seen_at: user.last_seen_at,
+        roles,
+    })
+}
+
+/// Returns the words that follow "the user will".
+fn describe_change(change: &dto::PatchUser) -> String {
+    let status =
+        change.disabled.map(|disabled| if disabled { "be disabled" } else { "be enabled" });
+    let rights = change.administrator.map(|administrator| {
+        if administrator {
+            "be an administrator, with all rights in all projects"
+        } else {
+            "no longer be an administrator"
+        }
+    });
+    let parts: Vec<&str> = status.into_iter().chain(rights).collect();
+    if parts.is_empty() { "not be changed".into() } else { parts.join(" and ") }
+}
+
+/// The rights that the user loses by this change, if any.
+fn lost_rights(change: &dto::PatchUser, user: &User) -> Option<Loss> {
+    if change.disabled == Some(true) {
+        return Some(Loss::Everything);
+    }
+    (user.administrator && change.administrator == Some(false)).then_some(Loss::Administrator)
 }
 
 /// Fails if `leaving` is the last enabled administrator.
@@ -73,7 +122,7 @@ async fn require_other_administrator(tx: &mut Tx, leaving: &User) -> Result<()> 
 
 /// Changes the user, and revokes the tokens and links that need a lost right. Disabling ends the
 /// user's sessions, and fails for the only owner of a project.
-pub async fn change_user(app: &App, id: &UserId, change: UserChange) -> Result<User> {
+async fn change_user(app: &App, id: &UserId, change: &dto::PatchUser) -> Result<User> {
     let mut tx = app.store.begin_write().await?;
     let before = store::users::get(&mut tx, id).await?;
     let disabled_at = match change.disabled {
@@ -94,89 +143,10 @@ pub async fn change_user(app: &App, id: &UserId, change: UserChange) -> Result<U
         members::require_not_sole_owner(&mut tx, id).await?;
         store::sessions::end_of_user(&mut tx, id, None).await?;
     }
-    if let Some(loss) = change.loss(&before) {
+    if let Some(loss) = lost_rights(change, &before) {
         credentials::end(&mut tx, &before, &loss, app.now()).await?;
     }
     store::users::update(&mut tx, &after).await?;
     store::commit(tx).await?;
     Ok(after)
-}
-
-/// Deletes the user with the memberships, sessions and secrets, and revokes the user's tokens and
-/// links. The audit log keeps the name.
-pub async fn delete_user(app: &App, id: &UserId) -> Result<()> {
-    let mut tx = app.store.begin_write().await?;
-    let user = store::users::get(&mut tx, id).await?;
-    require_other_administrator(&mut tx, &user).await?;
-    members::require_not_sole_owner(&mut tx, id).await?;
-    credentials::end(&mut tx, &user, &Loss::Everything, app.now()).await?;
-    store::secrets::delete_owner(&mut tx, id.as_str()).await?;
-    store::users::delete(&mut tx, id).await?;
-    store::commit(tx).await
-}
-
-pub async fn set_profile(app: &App, id: &UserId, new: Profile) -> Result<User> {
-    let before = store::users::get(&mut *app.store.read().await?, id).await?;
-    let email = new
-        .email
-        .as_deref()
-        .map(user::parse_email)
-        .transpose()?
-        .unwrap_or_else(|| before.email.clone());
-    if email != before.email {
-        let needed =
-            || Error::invalid("password", "enter your password to change the e-mail address");
-        require_password(app, id, new.password.as_deref().ok_or_else(needed)?).await?;
-    }
-    let mut tx = app.store.begin_write().await?;
-    let current = store::users::get(&mut tx, id).await?;
-    let after = User {
-        name: new
-            .name
-            .as_deref()
-            .map(user::parse_name)
-            .transpose()?
-            .unwrap_or_else(|| current.name.clone()),
-        email,
-        preferences: new
-            .preferences
-            .map(user::check_preferences)
-            .transpose()?
-            .unwrap_or_else(|| current.preferences.clone()),
-        ..current
-    };
-    store::users::update(&mut tx, &after).await?;
-    store::commit(tx).await?;
-    Ok(after)
-}
-
-pub(super) async fn require_password(app: &App, id: &UserId, password: &str) -> Result<()> {
-    let hash = store::users::password(&mut *app.store.read().await?, id).await?;
-    if passwords::verify(password, Some(&hash)).await? {
-        Ok(())
-    } else {
-        Err(invalid_credentials_error())
-    }
-}
-
-/// Changes the user's password. It ends all sessions but `session`, as someone with the old
-/// password may be using one, and returns how many were ended.
-pub async fn set_password(
-    app: &App,
-    id: &UserId,
-    session: &SessionId,
-    current: &str,
-    new: &str,
-) -> Result<u64> {
-    require_password(app, id, current).await?;
-    let user = store::users::get(&mut *app.store.read().await?, id).await?;
-    passwords::validate_new(new, &user.name, &user.email)
-        .await
-        .map_err(|e| if e.field.is_some() { e.with_field("new") } else { e })?;
-    let hash = passwords::hash(new).await?;
-    let mut tx = app.store.begin_write().await?;
-    store::users::set_password(&mut tx, id, &hash).await?;
-    let ended = store::sessions::end_of_user(&mut tx, id, Some(session)).await?;
-    store::commit(tx).await?;
-    Ok(ended)
 }
