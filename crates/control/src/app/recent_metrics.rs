@@ -396,34 +396,6 @@ pub(crate) fn stored_series(
     )
 }
 
-/// The chart data of one node.
-#[derive(Debug, Clone)]
-pub struct NodeChart {
-    /// The ID of the node whose metrics these are.
-    pub node: NodeId,
-    /// The node's name.
-    pub name: String,
-    pub is_primary: bool,
-    /// The values of each metric by its name, one for each of `ChartData::times`. `None` is a gap.
-    pub series: SeriesMap,
-    /// The maximum of each metric in each interval, for time ranges whose intervals are long enough
-    /// to hide peaks.
-    pub maxima: SeriesMap,
-    /// Days until the node's disk is forecast to be full. `None` if there is no such trend.
-    pub days_to_full: Option<f64>,
-}
-
-/// The chart data of several nodes on one time axis.
-#[derive(Debug, Clone)]
-pub struct ChartData {
-    /// The time between two points of the charts.
-    pub step_seconds: i64,
-    /// The time of each point of the charts, in seconds since 1970.
-    pub times: Vec<i64>,
-    /// The metrics of each node at these times.
-    pub nodes: Vec<NodeChart>,
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

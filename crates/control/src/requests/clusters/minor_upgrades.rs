@@ -5,8 +5,12 @@
 
 use crate::{
     Actor, App,
+    app::require_confirmation,
     ops::clusters::upgrade::{finalize, minor},
-    requests::submit::submit,
+    requests::{
+        call::{Call, Plan, Preview},
+        submit::submit,
+    },
     services::{
         clusters::{
             require_running,
@@ -15,6 +19,7 @@ use crate::{
         hosts::{builds, engines},
     },
 };
+use mainstay_api_types as dto;
 use mainstay_drivers::upgrade::MinorUpgradePlan;
 use mainstay_model::{
     ActionKind, Error, ErrorCode, OperationId, Result,
@@ -65,28 +70,35 @@ fn require_rolled_out(cluster: &Cluster) -> Result<()> {
     Err(Error::conflict(ErrorCode::VersionMismatch, sentence).with_action(upgrade))
 }
 
-/// Says what finalizing will change, or why it is not possible. The engine is asked also if no
-/// upgrade is pending: a package or an earlier release of Mainstay may have changed the version.
-pub async fn plan_finalize(app: &App, cluster: &Cluster) -> Result<String> {
-    require_running(cluster)?;
-    require_rolled_out(cluster)?;
-    let plan = topology::load(app, &cluster.id).await?.primary_plan()?;
-    match app.agent.call(&CheckFeatureLevel { plan }).await? {
-        Some(change) => Ok(change),
+/// The engine is asked also if no upgrade is pending: a package or an earlier release of Mainstay
+/// may have changed the version.
+pub async fn finalize_upgrade(call: Call, id: String, request: dto::Confirm) -> Result<Plan> {
+    let cluster = call.unchanged_cluster(&id).await?;
+    let name = &cluster.name;
+    require_running(&cluster)?;
+    require_rolled_out(&cluster)?;
+    let plan = topology::load(&call.app, &cluster.id).await?.primary_plan()?;
+    let change = match call.app.agent.call(&CheckFeatureLevel { plan }).await? {
+        Some(change) => change,
         None if cluster.pending_upgrade().is_some() => {
-            Ok("the features of the new version are already enabled".into())
+            "the features of the new version are already enabled".into()
         }
-        None => Err(Error::conflict(
-            ErrorCode::NothingPlanned,
-            format!("cluster {} has no upgrade to finalize", cluster.name),
-        )),
-    }
-}
-
-/// Starts what [`plan_finalize`] has described.
-pub async fn finalize(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
-    let state = finalize::State { cluster: cluster.id.clone() };
-    submit::<finalize::FinalizeUpgrade>(app, by, cluster, &state).await
+        None => {
+            let sentence = format!("cluster {name} has no upgrade to finalize");
+            return Err(Error::conflict(ErrorCode::NothingPlanned, sentence));
+        }
+    };
+    let version = plain_version(&cluster.version);
+    let summary = format!("the upgrade of cluster {name} to {version} will be final");
+    let preview = Preview::of::<finalize::FinalizeUpgrade>(summary)
+        .also(change)
+        .warn(["this cannot be undone: older minor versions will not run on the cluster's data"])
+        .locking(cluster.id.as_str());
+    Ok(Plan::start(preview, async move {
+        require_confirmation(request.confirm.as_deref(), cluster.name.as_str())?;
+        let state = finalize::State { cluster: cluster.id.clone() };
+        submit::<finalize::FinalizeUpgrade>(&call.app, &call.actor, &cluster, &state).await
+    }))
 }
 
 /// The version to which an undo restarts the nodes, or `None` if no upgrade is pending. Fails if
@@ -116,6 +128,17 @@ pub async fn plan_undo(app: &App, cluster: &Cluster) -> Result<Option<String>> {
     }
     let sentence = format!("{} {old} is no longer installed; install it again", entry.title);
     Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence))
+}
+
+pub(super) fn preview_undo(cluster: &Cluster, version: &str) -> Preview {
+    let old = plain_version(version);
+    let summary = format!("cluster {} will return to version {old}", cluster.name);
+    let risk = format!(
+        "version {old} cannot restore the backups that were made since the upgrade; make a new one afterwards"
+    );
+    Preview::of::<minor::UpdateCluster>(summary)
+        .also("the nodes will restart one by one and keep all data")
+        .warn([risk])
 }
 
 /// Restarts the nodes with `version`, which [`plan_undo`] has returned. They keep their data.

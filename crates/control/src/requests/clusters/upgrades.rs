@@ -1,42 +1,40 @@
-//! Plans and starts upgrades of clusters.
+//! Plans, starts and undoes upgrades of clusters.
 //!
-//! An engine comes from the packages of the machine, or from a build that Mainstay installs. A
-//! pinned version names such a build. In a requested version, `+` introduces the tags of a build,
-//! such as its extensions.
+//! An upgrade either restarts the nodes with the new version, or converts a copy of the data. A
+//! rehearsal tries that conversion on a backup first.
+
+mod target;
 
 use crate::{
     Actor, App,
+    app::require_confirmation,
     ops::clusters::upgrade::{major, minor, rehearse, release_of, undo},
+    plan::backups::schedule,
     requests::{
+        backups::schedules,
+        call::{Call, Plan, Preview},
         clusters::minor_upgrades,
         submit::{guard_stop, submit, submit_and_redirect, submit_with_lock},
     },
     services::{
-        clusters::{
-            require_running, slots,
-            topology::{self, Topology},
-        },
+        clusters::{require_running, slots, topology},
         hosts::{builds, engines},
         restores::replaced_data,
     },
 };
-use mainstay_drivers::upgrade::{MinorUpgradePlan, UpgradePlan, compare_versions, same_series};
+use mainstay_api_types as dto;
+use mainstay_drivers::upgrade::MinorUpgradePlan;
 use mainstay_model::{
     ActionKind, Error, ErrorCode, Message, NodeId, OperationId, Result,
     backup::Backup,
-    build::{
-        OTHER_VERSIONS_HINT, VersionRequirement, describe_builds, is_pinned, plain_version,
-        version_numbers,
-    },
+    build::{VersionRequirement, is_pinned, plain_version},
     cluster::{Cluster, PreviousVersion, VersionConfig},
-    engine::EngineEntry,
-    error::sanitize,
     schedule::RecurringWindow,
     text::pluralize,
 };
 use mainstay_operations::{ExecutionStatus, LockMode, Operation, OperationFilter};
-use mainstay_rpc::verbs::PlanUpgrade;
 use mainstay_store as store;
+use target::{plan_target, require_good_backup, same_version_error};
 
 /// An upgrade that was checked.
 #[derive(Debug, Clone)]
@@ -48,19 +46,133 @@ pub struct CheckedUpgrade {
     pub minor: Option<MinorUpgradePlan>,
 }
 
-impl CheckedUpgrade {
-    /// Whether the nodes restart with a version from which the engine cannot return.
-    pub fn is_one_way(&self) -> bool {
-        self.minor.as_ref().is_some_and(|minor| !minor.can_downgrade)
-    }
-}
-
 #[derive(Debug, Clone)]
 pub enum UpgradeMethod {
     /// The nodes restart one by one.
     Restart,
     /// A copy of the data is upgraded, after a rehearsal with this backup.
     Copy { node: NodeId, backup: Box<Backup> },
+}
+
+pub async fn upgrade_cluster(call: Call, id: String, request: dto::UpgradeCluster) -> Result<Plan> {
+    let dto::UpgradeCluster { to, rehearse_only, window, time_zone, confirm } = request;
+    let cluster = call.unchanged_cluster(&id).await?;
+    let planned = plan(&call.app, &cluster, to.as_deref()).await?;
+    let window = window.map(|window| read_window(&window, time_zone.as_deref())).transpose()?;
+    let window = window.filter(|_| !rehearse_only);
+    let preview = preview_upgrade(&call.app, &cluster, &planned, rehearse_only, window.as_ref());
+    let is_copy = matches!(planned.how, UpgradeMethod::Copy { .. });
+    let is_one_way = planned.minor.as_ref().is_some_and(|minor| !minor.can_downgrade);
+    Ok(Plan::start(preview, async move {
+        if !rehearse_only && (is_copy || is_one_way) {
+            require_confirmation(confirm.as_deref(), cluster.name.as_str())?;
+        }
+        // With a window, only the rehearsal starts now. If it succeeds, the upgrade follows in the
+        // window.
+        if rehearse_only || window.is_some() {
+            return rehearse(&call.app, &call.actor, &cluster, &planned, window).await;
+        }
+        let rehearses_first = true;
+        upgrade(&call.app, &call.actor, &cluster, planned, rehearses_first).await
+    }))
+}
+
+/// Parses a maintenance window. Without a time zone, that of the default backup schedule applies.
+pub fn read_window(window: &str, time_zone: Option<&str>) -> Result<RecurringWindow> {
+    let zone = time_zone.map_or_else(|| schedules::default_timing().time_zone, Into::into);
+    schedule::find_time_zone(&zone)?;
+    RecurringWindow::parse(window, &zone)
+}
+
+fn preview_upgrade(
+    app: &App,
+    cluster: &Cluster,
+    planned: &CheckedUpgrade,
+    rehearse_only: bool,
+    window: Option<&RecurringWindow>,
+) -> Preview {
+    let name = &cluster.name;
+    let from = &cluster.version;
+    let to = &planned.to.version;
+    let summary = if from == to {
+        format!("the upgrade of cluster {name} to {to} will continue")
+    } else {
+        format!("cluster {name} will be upgraded from {from} to {to}")
+    };
+    let (effects, risks) = minor_effects(cluster, planned);
+    let undo = ActionKind::UndoUpgrade.on(name).short();
+    let days = app.options.replaced_data_days;
+    let undo_note = format!(
+        "the old data will be kept for {}; return to it with {undo}",
+        pluralize(days, "day")
+    );
+    let preview = match &planned.how {
+        UpgradeMethod::Restart => Preview::of::<minor::UpdateCluster>(summary)
+            .also("the nodes will restart one by one")
+            .locking(cluster.id.as_str()),
+        UpgradeMethod::Copy { backup, .. } if rehearse_only => {
+            Preview::of::<rehearse::RehearseUpgrade>(format!(
+                "a temporary copy of backup {} of {name} will be upgraded to version {to} and \
+                 deleted again",
+                backup.id
+            ))
+        }
+        // After its rehearsal, the upgrade waits until the cluster is free, so no lock is named.
+        UpgradeMethod::Copy { backup, .. } => Preview::of::<major::UpgradeCluster>(summary)
+            .also(format!(
+                "the upgrade will be rehearsed with backup {} first; if that fails, nothing is \
+                 changed",
+                backup.id
+            ))
+            .also(
+                "clients will wait while a copy of the data is upgraded; the rehearsal measures \
+                 how long",
+            )
+            .also(Message::new(undo_note, [undo])),
+    };
+    let window_note = window.map(|window| {
+        format!(
+            "after the rehearsal, the upgrade will wait for {}, for {} minutes",
+            window.begins, window.minutes
+        )
+    });
+    preview
+        .on_cluster(cluster.id.as_str())
+        .also_all(window_note)
+        .also_all(effects)
+        .warn(risks)
+        .warn(planned.warnings.clone())
+}
+
+/// Describes the effects and the risks of an upgrade to another minor version.
+fn minor_effects(cluster: &Cluster, planned: &CheckedUpgrade) -> (Vec<Message>, Vec<String>) {
+    let mut effects = vec![];
+    let mut risks = vec![];
+    let Some(minor) = &planned.minor else { return (effects, risks) };
+    let old = plain_version(&cluster.version);
+    if let Some(level) = &minor.level {
+        let finalize = ActionKind::FinalizeUpgrade.on(&cluster.name).short();
+        let effect = format!("the cluster will keep its {level} until you run {finalize}");
+        effects.push(Message::new(effect, [finalize]));
+    }
+    if !minor.has_old_version {
+        risks.push(format!(
+            "version {old} is no longer installed, so a failed upgrade cannot be rolled back"
+        ));
+    } else if minor.can_downgrade {
+        let undo = ActionKind::UndoUpgrade.on(&cluster.name).short();
+        let effect =
+            format!("until then, a failure or {undo} will return to version {old} with all data");
+        effects.push(Message::new(effect, [undo]));
+    }
+    if !minor.can_downgrade {
+        risks.push(
+            "the upgrade cannot be undone once the first node runs the new version; after a later \
+             failure, you can only continue it"
+                .into(),
+        );
+    }
+    (effects, risks)
 }
 
 /// Plans an upgrade. `version` may be only the beginning of one. `None` is the newest version that
@@ -113,200 +225,6 @@ pub async fn plan(app: &App, cluster: &Cluster, version: Option<&str>) -> Result
         how,
         minor: upgrade_plan.minor,
     })
-}
-
-/// Chooses the version to upgrade to, and asks the primary's agent for the plan. A cluster that
-/// runs on packages stays with packages wherever one matches. Otherwise a build is chosen, which
-/// must be installed on all hosts of the cluster.
-async fn plan_target(
-    app: &App,
-    topology: &Topology,
-    requested: Option<&str>,
-) -> Result<UpgradePlan> {
-    let cluster = &topology.cluster;
-    let plan = topology.primary_plan()?;
-    let plan_verb = |version: Option<&str>| PlanUpgrade {
-        plan: plan.clone(),
-        version: version.map(Into::into),
-    };
-    // Packages come first. Only a requested version that no package has goes on to the builds.
-    if !is_pinned(&cluster.version) && !requested.is_some_and(|requested| requested.contains('+')) {
-        match app.agent.call(&plan_verb(requested)).await {
-            Err(e) if e.code == ErrorCode::EngineNotInstalled && requested.is_some() => {}
-            upgrade_plan => return upgrade_plan,
-        }
-    }
-    let entry = engines::get(app, &cluster.engine).await?;
-    let choose = |entry: &mainstay_model::engine::EngineEntry| {
-        crate::plan::hosts::builds::for_upgrade(entry, &cluster.version, requested)
-    };
-    let entry = engines::settle(app, entry, choose).await?;
-    let chosen = choose(&entry);
-    // The newest patch of the cluster's build is preferred: it also has newer libraries, and newer
-    // builds that the engine needs, such as Java.
-    let matches_request = |patch: &String| match requested {
-        Some(requested) => requested == patch,
-        None => chosen.as_ref().is_none_or(|chosen| compare_versions(chosen, patch).is_le()),
-    };
-    let patch = builds::newest_patch_version(app, cluster).await?.filter(matches_request);
-    // Without a matching build, a package is the last possibility.
-    let Some(version) = patch.or(chosen) else {
-        if requested.is_some_and(|requested| requested.contains('+')) {
-            return Err(missing_build_error(&entry, cluster, requested));
-        }
-        return app.agent.call(&plan_verb(requested.or(Some(&cluster.version)))).await.map_err(
-            |e| match e.code {
-                ErrorCode::EngineNotInstalled
-                    if requested.is_some() || !entry.builds.is_empty() =>
-                {
-                    let Error { message, actions, .. } =
-                        missing_build_error(&entry, cluster, requested);
-                    Error { message, actions, ..e }
-                }
-                _ => e,
-            },
-        );
-    };
-    if version == cluster.version {
-        crate::plan::hosts::builds::require_no_missed_fix(&entry, &version, requested)?;
-    }
-    if compare_versions(&version, &cluster.version).is_lt() {
-        return Err(downgrade_error(plain_version(&version), cluster));
-    }
-    // Checked before the download that it would waste.
-    if engines::properties(app, &cluster.engine)
-        .await?
-        .is_some_and(|facts| !same_series(&cluster.version, &version, facts.series_numbers))
-    {
-        require_good_backup(app, cluster).await?;
-    }
-    builds::require_installed(
-        app,
-        &version,
-        &Vec::from_iter(topology.primary_first().map(|node| node.host.clone())),
-    )
-    .await?;
-    app.agent.call(&plan_verb(Some(&version))).await
-}
-
-fn downgrade_error(to: &str, cluster: &Cluster) -> Error {
-    let from = plain_version(&cluster.version);
-    let sentence = format!(
-        "version {to} is older than {from}; there is no downgrade, only an upgrade can be undone"
-    );
-    Error::invalid("to", sentence)
-}
-
-/// Whether every version that begins with `requested` is older than `current`.
-fn is_older(requested: &str, current: &str) -> bool {
-    let wanted = version_numbers(requested);
-    let mut current_version = version_numbers(current);
-    current_version.truncate(wanted.len());
-    let is_number = requested.split('.').all(|part| part.parse::<u64>().is_ok());
-    is_number && wanted < current_version
-}
-
-/// Names the newer builds. A user who asks for extensions gets all builds, because the cluster's
-/// own version may have them.
-fn build_choices(entry: &EngineEntry, cluster: &Cluster, wants_extensions: bool) -> Message {
-    let mut builds = entry.builds.clone();
-    if !wants_extensions {
-        builds.retain(|build| compare_versions(&build.version, &cluster.version).is_gt());
-    }
-    if builds.is_empty() {
-        let current_version = plain_version(&cluster.version);
-        let update = ActionKind::UpdateEngines.action();
-        let hint = format!(
-            "it knows no build that is newer than {current_version} ({update} searches for some); \
-             {OTHER_VERSIONS_HINT}"
-        );
-        return Message::new(hint, [update]);
-    }
-    let has_extensions = entry.builds.iter().any(|build| !build.extensions.is_empty());
-    let extensions_note = if has_extensions { "a cluster keeps its extensions, and " } else { "" };
-    let choices = describe_builds(&builds);
-    format!("with --to you can choose from {choices}; {extensions_note}{OTHER_VERSIONS_HINT}")
-        .into()
-}
-
-/// Returns the error for a requested version that is neither installed nor a known build. Without a
-/// version number in the request, it is about the cluster's major version.
-fn missing_build_error(entry: &EngineEntry, cluster: &Cluster, requested: Option<&str>) -> Error {
-    let VersionRequirement { version, tags } =
-        VersionRequirement::parse(requested.unwrap_or_default());
-    let version = if version.is_empty() {
-        cluster.version.split('.').next().unwrap_or_default()
-    } else {
-        &version
-    };
-    if is_older(version, &cluster.version) {
-        return downgrade_error(version, cluster);
-    }
-    let with = if tags.is_empty() {
-        String::new()
-    } else {
-        format!(" with {}", sanitize(&tags.join(", ")))
-    };
-    let hint = match entry.builds.is_empty() {
-        true => {
-            format!("install {} like any version: {}", sanitize(version), entry.install_hint).into()
-        }
-        false => build_choices(entry, cluster, !tags.is_empty()),
-    };
-    Error::invalid(
-        "to",
-        format!(
-            "{} {}{with} is not installed, and Mainstay has no such build; {hint}",
-            entry.title,
-            sanitize(version)
-        ),
-    )
-    .with_actions(hint.actions)
-}
-
-/// Returns the error for an upgrade to the current version. It names the newer versions, if any.
-fn same_version_error(cluster: &Cluster, entry: &EngineEntry) -> Error {
-    let name = &cluster.name;
-    let current_version = plain_version(&cluster.version);
-    let extensions = entry
-        .builds
-        .iter()
-        .find(|build| build.pinned_version() == cluster.version)
-        .map(|build| build.extensions_text());
-    let with = extensions.unwrap_or_default();
-    let mut installed = entry.plain_versions();
-    installed.extend(entry.builds.iter().map(|build| build.version.clone()));
-    installed.sort_by(|a, b| compare_versions(b, a));
-    installed.dedup();
-    let newer: Vec<_> = installed
-        .iter()
-        .filter(|version| compare_versions(version, current_version).is_gt())
-        .map(|version| format!("`--to {version}`"))
-        .collect();
-    let update = ActionKind::UpdateEngines.action();
-    let search = if is_pinned(&cluster.version) {
-        format!("; {update} searches for newer builds")
-    } else {
-        String::new()
-    };
-    let sentence = match newer.is_empty() {
-        true => format!(
-            "cluster {name} already has version {current_version}{with}, and no newer one is installed{search}"
-        ),
-        false => format!(
-            "cluster {name} has version {current_version}{with}; to upgrade, choose a newer one: {}",
-            newer.join(" or ")
-        ),
-    };
-    Error::conflict(ErrorCode::SameVersion, Message::quoting(sentence, &[update]))
-}
-
-async fn require_good_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
-    let name = &cluster.name;
-    let back_up = ActionKind::BackUp.on(name);
-    let sentence = format!("this upgrade needs a backup, and {name} has none; run {back_up} first");
-    let good = app.last_good_backup(&cluster.id).await?;
-    good.ok_or_else(|| Error::conflict(ErrorCode::NoBackup, sentence).with_action(back_up))
 }
 
 /// Starts the planned upgrade. With `rehearse`, an upgrade by copy is first tried with the backup,
@@ -400,34 +318,65 @@ pub async fn rehearse(
     window: Option<RecurringWindow>,
 ) -> Result<OperationId> {
     let UpgradeMethod::Copy { backup, .. } = &planned.how else {
-        return Err(nothing_to_rehearse(&planned.to));
+        let sentence = format!(
+            "version {} uses the same data, so a restart is enough: upgrade without a rehearsal or a window",
+            planned.to.version
+        );
+        return Err(Error::conflict(ErrorCode::NothingToRehearse, sentence));
     };
     let state =
         rehearse::State { window, ..rehearse::State::new(&cluster.id, &backup.id, &planned.to) };
     submit::<rehearse::RehearseUpgrade>(app, by, cluster, &state).await
 }
 
-pub fn nothing_to_rehearse(to: &VersionConfig) -> Error {
-    let sentence = format!(
-        "version {} uses the same data, so a restart is enough: upgrade without a rehearsal or a window",
-        to.version
-    );
-    Error::conflict(ErrorCode::NothingToRehearse, sentence)
-}
-
 /// Cancels the upgrade that waits for its window.
-pub async fn cancel(app: &App, cluster: &Cluster) -> Result<()> {
+pub async fn cancel_upgrade(call: Call, id: String) -> Result<()> {
+    let cluster = call.cluster(&id).await?;
     if cluster.setup.planned_upgrade.is_none() {
         return Err(Error::conflict(
             ErrorCode::NothingPlanned,
             format!("no upgrade of cluster {} waits for its window", cluster.name),
         ));
     }
-    let mut tx = app.store.begin_write().await?;
+    let mut tx = call.app.store.begin_write().await?;
     let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
     row.setup.planned_upgrade = None;
     store::clusters::update(&mut tx, &row).await?;
     store::commit(tx).await
+}
+
+/// A pending minor upgrade is undone by restarts. Otherwise the old data has to return.
+pub async fn undo_upgrade(call: Call, id: String, request: dto::Confirm) -> Result<Plan> {
+    let cluster = call.unchanged_cluster(&id).await?;
+    let minor_version = minor_upgrades::plan_undo(&call.app, &cluster).await?;
+    let preview = match &minor_version {
+        Some(version) => minor_upgrades::preview_undo(&cluster, version),
+        None => {
+            let old = plan_undo(&call.app, &cluster).await?;
+            call.preview(preview_undo(&call.app, &cluster, &old)).await?
+        }
+    };
+    Ok(Plan::start(preview.locking(cluster.id.as_str()), async move {
+        require_confirmation(request.confirm.as_deref(), cluster.name.as_str())?;
+        match minor_version {
+            Some(version) => minor_upgrades::undo(&call.app, &call.actor, &cluster, version).await,
+            None => undo(&call.app, &call.actor, &cluster).await,
+        }
+    }))
+}
+
+async fn preview_undo(app: &App, cluster: &Cluster, old: &PreviousVersion) -> Result<Preview> {
+    let since = old.since;
+    let summary = format!(
+        "cluster {} will return to version {} with its data from {since}",
+        cluster.name, old.release.version
+    );
+    let lost = format!(
+        "the cluster will lose all data written since {since}; that data will be kept for {}, and another undo returns to it",
+        pluralize(app.options.replaced_data_days, "day")
+    );
+    let lost_slots = slots::data_replacement_warning(app, &cluster.id).await?;
+    Ok(Preview::of::<undo::UndoUpgrade>(summary).warn([lost]).warn(lost_slots))
 }
 
 /// Returns the version that an undo would return to, or why there is none.
@@ -526,14 +475,5 @@ mod tests {
     fn a_refused_undo_names_the_configured_time() {
         assert!(nothing_to_undo("shop", 7).message.ends_with("others only for 7 days"));
         assert!(nothing_to_undo("shop", 1).message.ends_with("others only for 1 day"));
-    }
-
-    #[test]
-    fn the_beginning_of_the_current_version_is_no_downgrade() {
-        assert!(is_older("4.1", "4.2.5+3fa9c1d2e4b5"));
-        assert!(is_older("4.2.4", "4.2.5"));
-        for requested in ["4", "4.2", "4.2.5.1", "4.10", "new"] {
-            assert!(!is_older(requested, "4.2.5"), "{requested}");
-        }
     }
 }

@@ -6,6 +6,7 @@ use crate::loops::{
     upgrades::{OLD, set_version},
 };
 use async_trait::async_trait;
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     ops::clusters::upgrade::{finalize::FinalizeUpgrade, minor::UpdateCluster},
@@ -16,7 +17,7 @@ use mainstay_model::{Error, ErrorCode, OperationId, Result};
 use mainstay_operations::{ExecutionStatus, Operation};
 use mainstay_rpc::verbs::CheckFeatureLevel;
 use mainstay_testkit::fake_engine::upgrade::{HAS_LEVEL, NO_DOWNGRADE};
-use mainstay_world::{ControlPlane, World, await_end, cluster, test_actor, topology};
+use mainstay_world::{ControlPlane, World, await_end, call, cluster, start, test_actor, topology};
 
 /// It is not installed, so the nodes run [`OLD`] in its place.
 const EARLIER: &str = "3.0.9";
@@ -80,11 +81,16 @@ impl Scenario for Finalize {
         control.await_success(&upgrade(&control.app).await?).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        minor_upgrades::finalize(app, &test_actor(), &cluster(app, "shop").await?).await
+        finalize(app).await
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         expect(app, (OLD, !succeeded, succeeded)).await
     }
+}
+
+async fn finalize(app: &App) -> Result<OperationId> {
+    let request = dto::Confirm { confirm: Some("shop".into()) };
+    start(minor_upgrades::finalize_upgrade(call(app).await?, "shop".into(), request)).await
 }
 
 const SINGLE: Shop = Shop { engine: "memo", replicas: 0 };
@@ -123,7 +129,7 @@ async fn without_downgrades_an_upgrade_that_fails_halfway_is_continued() {
     assert_eq!(await_end(&app.runner, &id).await.unwrap().status, ExecutionStatus::Failed);
     expect(app, (OLD, false, false)).await.unwrap();
     let shop = cluster(app, "shop").await.unwrap();
-    let early = minor_upgrades::plan_finalize(app, &shop).await.unwrap_err();
+    let early = finalize(app).await.unwrap_err();
     assert_eq!(early.code, ErrorCode::VersionMismatch, "{early}");
     let undo = minor_upgrades::plan_undo(app, &shop).await.unwrap_err();
     assert_eq!(undo.code, ErrorCode::NothingToUndo, "{undo}");
