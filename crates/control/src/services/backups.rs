@@ -210,22 +210,18 @@ pub async fn get(app: &App, id: &BackupId) -> Result<Backup> {
 }
 
 /// Returns the backup that a new one is compared with: the last good one or, if a restore has
-/// replaced the data since, the one that was restored. That may be of another version.
+/// replaced the data since, the one that was restored.
 pub(crate) async fn comparison_baseline(
     tx: &mut Tx,
     last_good: Option<Backup>,
     restores: &[Restore],
-) -> Result<Option<Backup>> {
-    if let Some(last) = suspicious::baseline(last_good, restores) {
-        return Ok(Some(last));
+) -> Result<Option<suspicious::Baseline>> {
+    if let Some(backup) = suspicious::baseline(last_good, restores) {
+        return Ok(Some(suspicious::Baseline { backup, is_restored: false }));
     }
     let Some(restore) = suspicious::source_restore(restores) else { return Ok(None) };
-    let mut restored = store::backups::get(tx, &restore.backup).await.optional()?;
-    if let Some(metadata) = restored.as_mut().and_then(|b| b.metadata.as_mut()) {
-        // The empty version tells the comparison that this backup was restored.
-        metadata.engine_version.clear();
-    }
-    Ok(restored)
+    let restored = store::backups::get(tx, &restore.backup).await.optional()?;
+    Ok(restored.map(|backup| suspicious::Baseline { backup, is_restored: true }))
 }
 
 /// Saves a backup, and updates the group backup that it is part of.

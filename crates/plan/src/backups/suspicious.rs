@@ -23,14 +23,21 @@ use mainstay_model::{
 };
 use std::collections::BTreeMap;
 
+/// The backup that a new one is compared with.
+pub struct Baseline {
+    pub backup: Backup,
+    /// Whether it is the backup of the [`source_restore`], and not the [`baseline`]. It may then be
+    /// of another cluster, and of another version.
+    pub is_restored: bool,
+}
+
 /// Returns why a new backup is suspicious: it is incomplete, was read from unverified data, is less
 /// than half as large as `previous`, was made by another version, or has less than half as many
-/// keys, tables or rows. `previous` is the [`baseline`], or else the backup of the
-/// [`source_restore`].
+/// keys, tables or rows.
 pub fn suspicion_reason(
     data_bytes: u64,
     metadata: &BackupMetadata,
-    previous: Option<&Backup>,
+    previous: Option<&Baseline>,
 ) -> Option<String> {
     if !metadata.missing.is_empty() {
         return damage::describe_missing(metadata);
@@ -38,20 +45,15 @@ pub fn suspicion_reason(
     if metadata.is_unverified {
         return Some(unverified_reason(metadata));
     }
-    let previous = previous.filter(|p| {
-        p.metadata
-            .as_ref()
-            .is_none_or(|previous_metadata| previous_metadata.contents == metadata.contents)
-    })?;
+    let Baseline { backup: previous, is_restored } = previous?;
     let previous_metadata = previous.metadata.as_ref();
-    // The caller marks a backup that was restored by clearing its version. Such a backup may be of
-    // another cluster.
-    let is_restored = previous_metadata
-        .is_some_and(|previous_metadata| previous_metadata.engine_version.is_empty());
+    if previous_metadata.is_some_and(|other| other.contents != metadata.contents) {
+        return None;
+    }
     // If a new history has begun since `previous`, the two backups are compared only if it has
     // branched off with all the data of `previous`.
     let mut has_new_history = false;
-    if !is_restored && let Some(provenance) = &metadata.provenance {
+    if !*is_restored && let Some(provenance) = &metadata.provenance {
         let previous_history = histories::history_number_of(&provenance.lineage, previous);
         if let Some(live) = provenance.lineage.live()
             && previous_history != Some(live.number)
@@ -74,14 +76,12 @@ pub fn suspicion_reason(
         .and_then(|before| size_drop_reason(data_bytes, before));
     let version_reason = || {
         // An upgrade or its undo explains another version.
-        let is_explained = is_restored || has_new_history;
-        let previous_metadata = previous_metadata.filter(|previous_metadata| {
-            !is_explained && previous_metadata.engine_version != metadata.engine_version
-        })?;
-        Some(format!(
-            "made by version {}, the previous one by {}",
-            metadata.engine_version, previous_metadata.engine_version
-        ))
+        let is_explained = *is_restored || has_new_history;
+        let version = &metadata.engine_version;
+        let previous_version = &previous_metadata?.engine_version;
+        let has_changed = !previous_version.is_empty() && previous_version != version;
+        (has_changed && !is_explained)
+            .then(|| format!("made by version {version}, the previous one by {previous_version}"))
     };
     size_reason.or_else(version_reason).or_else(|| count_drop_reason(metadata, previous_metadata?))
 }
@@ -343,9 +343,13 @@ mod tests {
         }
     }
 
+    fn last_good(bytes: u64, metadata: BackupMetadata) -> Baseline {
+        Baseline { backup: backup(bytes, metadata), is_restored: false }
+    }
+
     #[test]
     fn half_the_size_half_the_keys_or_another_version() {
-        let before = backup(1000, facts("7.0", 100));
+        let before = last_good(1000, facts("7.0", 100));
         assert_eq!(suspicion_reason(900, &facts("7.0", 90), Some(&before)), None);
         assert!(suspicion_reason(400, &facts("7.0", 90), Some(&before)).is_some());
         assert!(suspicion_reason(900, &facts("7.0", 0), Some(&before)).is_some());
@@ -353,6 +357,9 @@ mod tests {
         assert_eq!(suspicion_reason(1, &facts("7.0", 0), None), None);
         let other_kind = BackupMetadata { contents: Some("definitions".into()), ..facts("7.0", 0) };
         assert_eq!(suspicion_reason(1, &other_kind, Some(&before)), None);
+        let restored = Baseline { is_restored: true, ..before };
+        assert_eq!(suspicion_reason(900, &facts("7.2", 100), Some(&restored)), None);
+        assert!(suspicion_reason(400, &facts("7.2", 100), Some(&restored)).is_some());
     }
 
     fn counted(exact: &[(&str, u64)], estimates: &[(&str, u64)]) -> BackupMetadata {
@@ -367,7 +374,7 @@ mod tests {
             &[("live_rows.shop.public.a", 5000), ("live_rows.shop.public.b", 10)],
         );
         let has_dropped = |now: &BackupMetadata, previous_metadata: &BackupMetadata| {
-            suspicion_reason(1, now, Some(&backup(1, previous_metadata.clone()))).is_some()
+            suspicion_reason(1, now, Some(&last_good(1, previous_metadata.clone()))).is_some()
         };
         assert!(!has_dropped(&counted(&[("tables.shop", 4)], &[]), &whole), "no statistics yet");
         assert!(!has_dropped(&counted(&[], &[("live_rows.shop.public.b", 9)]), &whole));
@@ -395,7 +402,7 @@ mod tests {
     #[test]
     fn only_the_estimate_of_a_few_rows_may_fall_to_zero() {
         let is_suspicious = |name: &str, before: u64| {
-            let previous = backup(1, counted(&[], &[(name, before)]));
+            let previous = last_good(1, counted(&[], &[(name, before)]));
             suspicion_reason(1, &counted(&[], &[(name, 0)]), Some(&previous)).is_some()
         };
         assert!(!is_suspicious("live_rows.shop.a", 2));
@@ -407,7 +414,7 @@ mod tests {
     #[test]
     fn a_compaction_is_not_suspicious_but_a_loss_of_keys_is() {
         let keys = |count| counted(&[], &[(REVISIONED_KEYS, count)]);
-        let full = backup(1000, keys(100));
+        let full = last_good(1000, keys(100));
         assert_eq!(suspicion_reason(10, &keys(100), Some(&full)), None);
         assert!(suspicion_reason(10, &keys(10), Some(&full)).is_some());
         let stored = [1000, 10]
