@@ -2,6 +2,7 @@
 
 pub mod allow_list;
 pub mod attach;
+pub mod copy_creation;
 pub mod copy_expiry;
 pub mod copy_tokens;
 pub mod create;

@@ -5,11 +5,16 @@ use crate::{
     Actor, App,
     ops::{
         backups::child_backup,
-        restores::{fresh_backup::CopyLatest, restore_new::RestoreNew},
+        restores::{
+            fresh_backup::{CopyLatest, RefreshLatest},
+            restore_in_place::RestoreInPlace,
+            restore_new::RestoreNew,
+        },
     },
     plan::backups::schedule,
     requests::{
         backups::{require_can_back_up, schedules},
+        call::{Call, Plan, Preview},
         clusters::{copy_expiry, resize},
         restores::{self, PlannedRestore, PreparedRestore, RestoreRequest, planning},
     },
@@ -352,9 +357,29 @@ async fn create_new_copy(
 }
 
 /// The cluster that this one is a copy of.
-pub async fn source(app: &App, cluster: &Cluster) -> Result<Cluster> {
+async fn source(app: &App, cluster: &Cluster) -> Result<Cluster> {
     let copy = require_copy_config(cluster)?;
     app.cluster(&copy.source).await
+}
+
+pub async fn refresh_copy(call: Call, id: String) -> Result<Plan> {
+    let cluster = call.unchanged_cluster(&id).await?;
+    let source = source(&call.app, &cluster).await?;
+    let summary = |data: &str| {
+        format!(
+            "the data of {} will be replaced by {data} of {}, without a safety backup",
+            cluster.name, source.name
+        )
+    };
+    let preview = match cluster.setup.copy.as_ref().is_some_and(|copy| copy.latest) {
+        true => Preview::of::<RefreshLatest>(summary("the present data")),
+        false => Preview::of::<RestoreInPlace>(summary("that of the newest backup")),
+    };
+    let preview = preview
+        .also("its address and login will stay; it will get the version of that data if that is newer")
+        .without(RestoreInPlace::SKIPPED_IN_REFRESH)
+        .locking(cluster.id.as_str());
+    Ok(Plan::start(preview, async move { refresh(&call.app, &call.actor, &cluster).await }))
 }
 
 /// Gives the copy the newest data of its source, and the version that this data needs.
