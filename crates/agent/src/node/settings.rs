@@ -69,9 +69,11 @@ impl Agent {
         self.registry.change(&node.plan.id, |r| r.service_revision = Some(revision)).await?;
         Box::pin(self.set_rules_and_limits(&node.plan)).await;
         let wanted = node.plan.tuning();
-        let previous = record.runs_with.map(|previous| with_custom_of(engine, previous, &wanted));
-        let previous = previous.filter(|previous| *previous != wanted);
-        let attempt = if previous.is_some() { Attempt::Trial } else { Attempt::Final };
+        let fallback = record
+            .runs_with
+            .map(|last_good| with_custom_of(engine, last_good, &wanted))
+            .filter(|settings| *settings != wanted);
+        let attempt = if fallback.is_some() { Attempt::Trial } else { Attempt::Final };
         let first_error = match self.launch(engine, node, context, start, attempt).await {
             Ok(service) => {
                 self.record_settings(node, wanted).await?;
@@ -80,7 +82,7 @@ impl Agent {
             Err(e) if e.code == START_FAILED => e,
             Err(e) => return Err(e),
         };
-        let Some(previous) = previous else { return Err(first_error) };
+        let Some(previous) = fallback else { return Err(first_error) };
         tracing::warn!(node = %node.plan.name, "does not start with {}; using the previous settings: {first_error}", wanted.describe_changes_from(&previous));
         self.config.runtime.stop(&instance_id(&node.plan.id), StopMode::Kill).await?;
         let with_previous = Node { plan: node.plan.with_tuning(&previous), ..node.clone() };
@@ -137,9 +139,9 @@ impl Agent {
         // The first call has all settings, so that the server itself can refuse some.
         let configured = engine.configure(node).await?;
         let mut applied = node.plan.tuning();
-        let previous = self.registry.get(&node.plan.id)?.runs_with;
+        let record = self.registry.get(&node.plan.id)?;
         if configured == ConfigureOutcome::RestartNeeded
-            && let Some(previous) = previous
+            && let Some(previous) = record.runs_with
         {
             applied = without_restart_settings(engine, node, &previous);
             engine

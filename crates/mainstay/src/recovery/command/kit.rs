@@ -1,12 +1,14 @@
 //! Reads the key file of `mainstay recover`: a recovery key, or a recovery kit that also names the
 //! storages.
 
+use super::list::holds;
 use mainstay_api_types::{AddStorage, FoundBackup, FoundRepositoryView, KIT_FORMAT, RecoveryKit};
 use mainstay_cli::{
     exit::{Exit, Failure, Outcome},
     input,
     output::{clean, note},
 };
+use mainstay_drivers::discovery::RepositoryContent;
 use mainstay_model::{Secret, secret};
 use std::path::Path;
 
@@ -73,9 +75,9 @@ pub enum KitTarget<'a> {
 impl KitTarget<'_> {
     fn matches(&self, repository: &FoundRepositoryView) -> bool {
         match self {
-            KitTarget::ControlPlane => repository.holds == "control_plane",
+            KitTarget::ControlPlane => holds(repository, RepositoryContent::ControlPlane),
             KitTarget::Cluster(name) => {
-                repository.holds == "cluster"
+                holds(repository, RepositoryContent::Cluster)
                     && (repository.cluster.as_deref() == Some(name)
                         || repository.cluster_id == *name)
             }

@@ -5,6 +5,7 @@ use mainstay_cli::{
     exit::{Exit, Outcome},
     output::{self, note},
 };
+use mainstay_drivers::discovery::RepositoryContent::{self, Cluster, ControlPlane, Nothing};
 use mainstay_model::{Secret, control_plane_key};
 use mainstay_recovery::advice;
 
@@ -14,18 +15,12 @@ pub(super) fn show_repositories(
     key: &Secret,
     format: output::Format,
 ) -> Outcome {
-    // The table says why a repository shows no content. Other formats keep the API's value.
     let mut rows = repositories.to_vec();
-    for row in rows
-        .iter_mut()
-        .filter(|row| !row.opens && row.holds == "nothing" && format == output::Format::Table)
-    {
-        row.holds = match (row.unchecked, control_plane_key::is_key(key)) {
-            (true, _) => "unknown",
-            (false, true) => "locked until Mainstay is recovered",
-            (false, false) => "locked",
+    // The table says why a repository shows no content. Other formats keep the API's value.
+    if format == output::Format::Table {
+        for row in rows.iter_mut().filter(|row| !row.opens && holds(row, Nothing)) {
+            row.holds = why_content_is_hidden(row, key).into();
         }
-        .into();
     }
     output::show(&rows, format)?;
     let locked =
@@ -45,9 +40,7 @@ pub(super) fn show_repositories(
     }
     let has_control_plane = |opens: bool| {
         repositories.iter().any(|repository| {
-            repository.holds == "control_plane"
-                && repository.opens == opens
-                && !repository.unchecked
+            holds(repository, ControlPlane) && repository.opens == opens && !repository.unchecked
         })
     };
     if control_plane_key::is_key(key) && has_control_plane(true) {
@@ -59,11 +52,26 @@ pub(super) fn show_repositories(
     }
     if let Some(name) = repositories
         .iter()
-        .find(|repository| repository.holds == "cluster")
+        .find(|repository| holds(repository, Cluster))
         .and_then(|repository| repository.cluster.as_ref())
     {
         let or_all = if has_control_plane(true) { " or --control-plane" } else { "" };
         note(format!("next: repeat this command with --cluster {name}{or_all}"));
     }
     Ok(Exit::Done)
+}
+
+/// Whether the repository has this content, which the API names in text.
+pub(super) fn holds(repository: &FoundRepositoryView, content: RepositoryContent) -> bool {
+    serde_json::to_value(content).is_ok_and(|name| name == repository.holds)
+}
+
+fn why_content_is_hidden(repository: &FoundRepositoryView, key: &Secret) -> &'static str {
+    if repository.unchecked {
+        "unknown"
+    } else if control_plane_key::is_key(key) {
+        "locked until Mainstay is recovered"
+    } else {
+        "locked"
+    }
 }
