@@ -1,7 +1,7 @@
 //! Tests the runtime contract on every runtime in the list. No test here may depend on how a
 //! runtime is implemented.
 
-use crate::common::{self, Place, exec, id};
+use crate::common::{self, TestDir, exec, id};
 use mainstay_drivers::runtime::*;
 use mainstay_model::ErrorKind;
 use mainstay_testkit::{assert_fast, eventually};
@@ -19,9 +19,9 @@ macro_rules! promises {
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         async fn $name() {
             for driver in mainstay_runtimes::all() {
-                let place = Place::new();
+                let test_dir = TestDir::new();
                 println!("runtime {}", driver.name);
-                promise::$name(&place, driver.open).await;
+                promise::$name(&test_dir, driver.open).await;
             }
         }
     )*};
@@ -54,18 +54,18 @@ promises!(
 mod promise {
     use super::*;
 
-    fn open(place: &Place, open: Open) -> Arc<dyn Runtime> {
-        open(place.state()).expect("a runtime")
+    fn open(test_dir: &TestDir, open: Open) -> Arc<dyn Runtime> {
+        open(test_dir.state()).expect("a runtime")
     }
 
-    pub async fn names_itself_as_in_the_list(place: &Place, driver: Open) {
-        let name = open(place, driver).name();
+    pub async fn names_itself_as_in_the_list(test_dir: &TestDir, driver: Open) {
+        let name = open(test_dir, driver).name();
         assert!(mainstay_runtimes::all().iter().any(|d| d.name == name));
     }
 
-    pub async fn ensure_is_idempotent(place: &Place, driver: Open) {
-        let runtime = open(place, driver);
-        let spec = place.spec("/usr/bin/sleep", &["1000"]);
+    pub async fn ensure_is_idempotent(test_dir: &TestDir, driver: Open) {
+        let runtime = open(test_dir, driver);
+        let spec = test_dir.spec("/usr/bin/sleep", &["1000"]);
         let first = runtime.ensure_running(&id("a"), &spec).await.expect("start");
         assert_eq!(first.state, InstanceState::Running);
         assert!(first.pid.is_some());
@@ -76,9 +76,9 @@ mod promise {
         runtime.stop(&id("a"), StopMode::Graceful).await.expect("stop");
     }
 
-    pub async fn concurrent_ensures_start_one(place: &Place, driver: Open) {
-        let runtime = open(place, driver);
-        let spec = place.spec("/usr/bin/sleep", &["1000"]);
+    pub async fn concurrent_ensures_start_one(test_dir: &TestDir, driver: Open) {
+        let runtime = open(test_dir, driver);
+        let spec = test_dir.spec("/usr/bin/sleep", &["1000"]);
         let (a, b) = (id("a"), id("a"));
         let (one, two) =
             tokio::join!(runtime.ensure_running(&a, &spec), runtime.ensure_running(&b, &spec));
@@ -95,11 +95,11 @@ mod promise {
         assert!(!common::lives(pid));
     }
 
-    pub async fn the_environment_and_the_output_are_the_specs(place: &Place, driver: Open) {
-        let runtime = open(place, driver);
-        runtime.ensure_running(&id("a"), &place.spec("/usr/bin/env", &[])).await.expect("start");
-        eventually("the end", async || place.log().contains("COLOUR=blue")).await;
-        let log = place.log();
+    pub async fn the_environment_and_the_output_are_the_specs(test_dir: &TestDir, driver: Open) {
+        let runtime = open(test_dir, driver);
+        runtime.ensure_running(&id("a"), &test_dir.spec("/usr/bin/env", &[])).await.expect("start");
+        eventually("the end", async || test_dir.log().contains("COLOUR=blue")).await;
+        let log = test_dir.log();
         let others: Vec<&str> = log
             .lines()
             .filter(|l| !l.starts_with("COLOUR=") && !l.starts_with("MAINSTAY_"))
@@ -108,32 +108,35 @@ mod promise {
         // Output goes to the end of what is there, errors too.
         runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
         runtime
-            .ensure_running(&id("a"), &place.spec("/usr/bin/cat", &["/no/such/file"]))
+            .ensure_running(&id("a"), &test_dir.spec("/usr/bin/cat", &["/no/such/file"]))
             .await
             .expect("start");
-        eventually("the message", async || place.log().contains("No such file")).await;
-        assert!(place.log().starts_with(&log));
+        eventually("the message", async || test_dir.log().contains("No such file")).await;
+        assert!(test_dir.log().starts_with(&log));
         let last = runtime.logs(&id("a"), 1).await.expect("logs");
         assert!(last.len() == 1, "{last:?}");
         assert!(last[0].contains("No such file"), "{last:?}");
         // There is nothing to read.
         runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
-        runtime.ensure_running(&id("a"), &place.spec("/usr/bin/wc", &["-c"])).await.expect("start");
-        eventually("the count", async || place.log().ends_with("\n0\n")).await;
+        runtime
+            .ensure_running(&id("a"), &test_dir.spec("/usr/bin/wc", &["-c"]))
+            .await
+            .expect("start");
+        eventually("the count", async || test_dir.log().ends_with("\n0\n")).await;
         assert_eq!(
             runtime.logs(&id("nobody"), 1).await.expect_err("unknown").kind,
             ErrorKind::NotFound
         );
     }
 
-    pub async fn a_stop_is_idempotent_and_unknown_is_stopped(place: &Place, driver: Open) {
-        let runtime = open(place, driver);
+    pub async fn a_stop_is_idempotent_and_unknown_is_stopped(test_dir: &TestDir, driver: Open) {
+        let runtime = open(test_dir, driver);
         runtime.stop(&id("a"), StopMode::Graceful).await.expect("unknown");
         assert_eq!(runtime.inspect(&id("a")).await.expect("look").state, InstanceState::Stopped);
         assert!(runtime.list().await.expect("list").is_empty());
         let mut events = runtime.subscribe();
         let pid = runtime
-            .ensure_running(&id("a"), &place.spec("/usr/bin/sleep", &["1000"]))
+            .ensure_running(&id("a"), &test_dir.spec("/usr/bin/sleep", &["1000"]))
             .await
             .expect("start")
             .pid
@@ -159,9 +162,9 @@ mod promise {
         }
     }
 
-    pub async fn a_stubborn_instance_is_killed_after_its_grace(place: &Place, driver: Open) {
-        let runtime = open(place, driver);
-        let mut spec = place.spec("/usr/bin/env", &["--ignore-signal=TERM", "sleep", "1000"]);
+    pub async fn a_stubborn_instance_is_killed_after_its_grace(test_dir: &TestDir, driver: Open) {
+        let runtime = open(test_dir, driver);
+        let mut spec = test_dir.spec("/usr/bin/env", &["--ignore-signal=TERM", "sleep", "1000"]);
         spec.grace = Duration::from_millis(300);
         spec.env.insert("PATH".into(), "/usr/bin".into());
         let pid = runtime.ensure_running(&id("a"), &spec).await.expect("start").pid.expect("pid");
@@ -177,8 +180,8 @@ mod promise {
     }
 
     /// As a database does: asked to stop, it writes all it holds to the disk first.
-    pub async fn an_instance_that_still_writes_is_waited_for(place: &Place, driver: Open) {
-        let runtime = open(place, driver);
+    pub async fn an_instance_that_still_writes_is_waited_for(test_dir: &TestDir, driver: Open) {
+        let runtime = open(test_dir, driver);
         // What is written to memory is no work of a disk.
         let disk = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
         let done = disk.path().join("done");
@@ -193,17 +196,17 @@ mod promise {
              while True: signal.pause()",
             done.display()
         );
-        let mut spec = place.spec("/usr/bin/python3", &["-c", &writes]);
+        let mut spec = test_dir.spec("/usr/bin/python3", &["-c", &writes]);
         spec.grace = Duration::from_millis(500);
         runtime.ensure_running(&id("a"), &spec).await.expect("start");
-        eventually("the handler", async || place.log().contains("ready")).await;
+        eventually("the handler", async || test_dir.log().contains("ready")).await;
         runtime.stop(&id("a"), StopMode::Graceful).await.expect("stop");
         assert!(done.exists(), "it was killed while it wrote");
     }
 
-    pub async fn a_kill_does_not_wait(place: &Place, driver: Open) {
-        let runtime = open(place, driver);
-        let mut spec = place.spec("/usr/bin/env", &["--ignore-signal=TERM", "sleep", "1000"]);
+    pub async fn a_kill_does_not_wait(test_dir: &TestDir, driver: Open) {
+        let runtime = open(test_dir, driver);
+        let mut spec = test_dir.spec("/usr/bin/env", &["--ignore-signal=TERM", "sleep", "1000"]);
         spec.grace = Duration::from_secs(60);
         spec.env.insert("PATH".into(), "/usr/bin".into());
         runtime.ensure_running(&id("a"), &spec).await.expect("start");
@@ -213,10 +216,10 @@ mod promise {
         assert_fast("a kill", asked.elapsed(), Duration::from_secs(3));
     }
 
-    pub async fn an_instance_is_found_again(place: &Place, driver: Open) {
-        let spec = place.spec("/usr/bin/sleep", &["1000"]);
-        let started = open(place, driver).ensure_running(&id("a"), &spec).await.expect("start");
-        let runtime = open(place, driver);
+    pub async fn an_instance_is_found_again(test_dir: &TestDir, driver: Open) {
+        let spec = test_dir.spec("/usr/bin/sleep", &["1000"]);
+        let started = open(test_dir, driver).ensure_running(&id("a"), &spec).await.expect("start");
+        let runtime = open(test_dir, driver);
         assert_eq!(runtime.list().await.expect("list"), std::slice::from_ref(&started));
         assert_eq!(runtime.ensure_running(&id("a"), &spec).await.expect("ensure"), started);
         let mut events = runtime.subscribe();
@@ -230,9 +233,9 @@ mod promise {
         );
     }
 
-    pub async fn an_end_while_nobody_watched_is_told(place: &Place, driver: Open) {
-        let runtime = open(place, driver);
-        let mut spec = place.spec("/usr/bin/sleep", &["1000"]);
+    pub async fn an_end_while_nobody_watched_is_told(test_dir: &TestDir, driver: Open) {
+        let runtime = open(test_dir, driver);
+        let mut spec = test_dir.spec("/usr/bin/sleep", &["1000"]);
         spec.restarts = 5;
         let crashed =
             runtime.ensure_running(&id("crashed"), &spec).await.expect("start").pid.expect("pid");
@@ -241,7 +244,7 @@ mod promise {
         drop(runtime);
         common::kill(crashed);
         eventually("the end", async || common::has_ended(crashed)).await;
-        let runtime = open(place, driver);
+        let runtime = open(test_dir, driver);
         let list = runtime.list().await.expect("list");
         assert!(
             matches!(&list[0].state, InstanceState::Crashed { detail } if !detail.is_empty()),
@@ -261,10 +264,10 @@ mod promise {
         runtime.stop(&id("crashed"), StopMode::Kill).await.expect("stop");
     }
 
-    pub async fn a_crash_is_told_at_once_and_restarted_so_often(place: &Place, driver: Open) {
-        let runtime = open(place, driver);
+    pub async fn a_crash_is_told_at_once_and_restarted_so_often(test_dir: &TestDir, driver: Open) {
+        let runtime = open(test_dir, driver);
         let mut events = runtime.subscribe();
-        let mut spec = place.spec("/usr/bin/sleep", &["1000"]);
+        let mut spec = test_dir.spec("/usr/bin/sleep", &["1000"]);
         spec.restarts = 3;
         let mut pid =
             runtime.ensure_running(&id("a"), &spec).await.expect("start").pid.expect("pid");
@@ -304,9 +307,9 @@ mod promise {
         assert!(events.try_recv().is_err());
     }
 
-    pub async fn a_stop_during_restarts_ends_them(place: &Place, driver: Open) {
-        let runtime = open(place, driver);
-        let mut spec = place.spec("/usr/bin/false", &[]);
+    pub async fn a_stop_during_restarts_ends_them(test_dir: &TestDir, driver: Open) {
+        let runtime = open(test_dir, driver);
+        let mut spec = test_dir.spec("/usr/bin/false", &[]);
         spec.restarts = 100;
         let mut events = runtime.subscribe();
         runtime.ensure_running(&id("a"), &spec).await.expect("start");
@@ -323,13 +326,13 @@ mod promise {
         assert_eq!(runtime.inspect(&id("a")).await.expect("look").state, InstanceState::Stopped);
     }
 
-    pub async fn a_changed_spec_waits_for_the_next_start(place: &Place, driver: Open) {
-        let runtime = open(place, driver);
+    pub async fn a_changed_spec_waits_for_the_next_start(test_dir: &TestDir, driver: Open) {
+        let runtime = open(test_dir, driver);
         let first = runtime
-            .ensure_running(&id("a"), &place.spec("/usr/bin/sleep", &["1000"]))
+            .ensure_running(&id("a"), &test_dir.spec("/usr/bin/sleep", &["1000"]))
             .await
             .expect("start");
-        let changed = place.spec("/usr/bin/sleep", &["2000"]);
+        let changed = test_dir.spec("/usr/bin/sleep", &["2000"]);
         assert_eq!(
             runtime.ensure_running(&id("a"), &changed).await.expect("ensure").pid,
             first.pid
@@ -343,33 +346,33 @@ mod promise {
         runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
     }
 
-    pub async fn what_cannot_start_is_an_error(place: &Place, driver: Open) {
-        let runtime = open(place, driver);
+    pub async fn what_cannot_start_is_an_error(test_dir: &TestDir, driver: Open) {
+        let runtime = open(test_dir, driver);
         let absent = runtime
-            .ensure_running(&id("a"), &place.spec("/no/such/program", &[]))
+            .ensure_running(&id("a"), &test_dir.spec("/no/such/program", &[]))
             .await
             .expect_err("absent");
         assert!(absent.message.contains("/no/such/program"), "{absent}");
         assert!(absent.message.contains('a'), "{absent}");
         assert_eq!(runtime.inspect(&id("a")).await.expect("look").state, InstanceState::Stopped);
         let relative = runtime
-            .ensure_running(&id("b"), &place.spec("sleep", &["1"]))
+            .ensure_running(&id("b"), &test_dir.spec("sleep", &["1"]))
             .await
             .expect_err("relative");
         assert_eq!(relative.kind, ErrorKind::Invalid);
-        let mut nowhere = place.spec("/usr/bin/sleep", &["1"]);
-        nowhere.working_dir = place.path().join("missing");
+        let mut nowhere = test_dir.spec("/usr/bin/sleep", &["1"]);
+        nowhere.working_dir = test_dir.path().join("missing");
         runtime.ensure_running(&id("c"), &nowhere).await.expect_err("nowhere");
-        let mut unlogged = place.spec("/usr/bin/sleep", &["1"]);
-        unlogged.log_file = place.path().join("missing/x.log");
+        let mut unlogged = test_dir.spec("/usr/bin/sleep", &["1"]);
+        unlogged.log_file = test_dir.path().join("missing/x.log");
         let error = runtime.ensure_running(&id("d"), &unlogged).await.expect_err("no log");
         assert!(error.message.contains("missing"), "{error}");
     }
 
-    pub async fn a_removed_instance_is_forgotten(place: &Place, driver: Open) {
-        let runtime = open(place, driver);
+    pub async fn a_removed_instance_is_forgotten(test_dir: &TestDir, driver: Open) {
+        let runtime = open(test_dir, driver);
         let pid = runtime
-            .ensure_running(&id("a"), &place.spec("/usr/bin/sleep", &["1000"]))
+            .ensure_running(&id("a"), &test_dir.spec("/usr/bin/sleep", &["1000"]))
             .await
             .expect("start")
             .pid
@@ -379,14 +382,14 @@ mod promise {
         assert!(runtime.list().await.expect("list").is_empty());
         runtime.remove(&id("a")).await.expect("again");
         assert!(
-            place.path().join("out.log").exists(),
+            test_dir.path().join("out.log").exists(),
             "data and logs are not the runtime's to remove"
         );
-        assert!(open(place, driver).list().await.expect("list").is_empty());
+        assert!(open(test_dir, driver).list().await.expect("list").is_empty());
     }
 
-    pub async fn a_tool_runs_to_its_end(place: &Place, driver: Open) {
-        let runtime = open(place, driver);
+    pub async fn a_tool_runs_to_its_end(test_dir: &TestDir, driver: Open) {
+        let runtime = open(test_dir, driver);
         let mut cat = exec("/usr/bin/cat", &[]);
         cat.stdin = vec![7; 3 << 20];
         let out = runtime.exec(cat.clone()).await.expect("cat");
@@ -416,8 +419,8 @@ mod promise {
         );
     }
 
-    pub async fn a_tool_that_takes_too_long_is_killed(place: &Place, driver: Open) {
-        let runtime = open(place, driver);
+    pub async fn a_tool_that_takes_too_long_is_killed(test_dir: &TestDir, driver: Open) {
+        let runtime = open(test_dir, driver);
         let mut slow =
             exec("/usr/bin/timeout", &["--foreground", "7001", "/usr/bin/sleep", "7002"]);
         slow.timeout = Duration::from_millis(300);
@@ -428,8 +431,8 @@ mod promise {
         assert_fast("ending a slow tool", began.elapsed(), Duration::from_secs(5));
     }
 
-    pub async fn output_has_limits(place: &Place, driver: Open) {
-        let runtime = open(place, driver);
+    pub async fn output_has_limits(test_dir: &TestDir, driver: Open) {
+        let runtime = open(test_dir, driver);
         let out = runtime
             .exec(exec("/usr/bin/head", &["-c", "67108864", "/dev/zero"]))
             .await
@@ -444,9 +447,9 @@ mod promise {
         assert!(out.stderr.contains("/4999:"), "{}", out.stderr.len());
     }
 
-    pub async fn files_are_whole_and_have_their_mode(place: &Place, driver: Open) {
-        let runtime = open(place, driver);
-        let dir = place.path().join("x/y/z");
+    pub async fn files_are_whole_and_have_their_mode(test_dir: &TestDir, driver: Open) {
+        let runtime = open(test_dir, driver);
+        let dir = test_dir.path().join("x/y/z");
         runtime.put_dir(None, &dir, 0o750).await.expect("dir");
         runtime.put_dir(None, &dir, 0o700).await.expect("again");
         let mode = |path: &std::path::Path| {
@@ -467,14 +470,14 @@ mod promise {
         );
         assert_eq!(std::fs::read_dir(&dir).expect("dir").count(), 1, "nothing is left beside it");
         // A link is replaced, not written through.
-        std::fs::write(place.path().join("victim"), "mine").expect("write");
+        std::fs::write(test_dir.path().join("victim"), "mine").expect("write");
         std::fs::remove_file(dir.join("f")).expect("remove");
-        std::os::unix::fs::symlink(place.path().join("victim"), dir.join("f")).expect("link");
+        std::os::unix::fs::symlink(test_dir.path().join("victim"), dir.join("f")).expect("link");
         runtime.put_files(None, vec![file(b"three", 0o600)]).await.expect("write");
-        assert_eq!(std::fs::read_to_string(place.path().join("victim")).expect("read"), "mine");
+        assert_eq!(std::fs::read_to_string(test_dir.path().join("victim")).expect("read"), "mine");
         assert!(std::fs::symlink_metadata(dir.join("f")).expect("stat").is_file());
         let missing =
-            FileSpec { path: place.path().join("nowhere/f"), content: vec![], mode: 0o600 };
+            FileSpec { path: test_dir.path().join("nowhere/f"), content: vec![], mode: 0o600 };
         assert!(
             runtime
                 .put_files(None, vec![missing])
@@ -483,13 +486,14 @@ mod promise {
                 .message
                 .contains("nowhere")
         );
-        let climbing = FileSpec { path: place.path().join("x/../f"), content: vec![], mode: 0o600 };
+        let climbing =
+            FileSpec { path: test_dir.path().join("x/../f"), content: vec![], mode: 0o600 };
         runtime.put_files(None, vec![climbing]).await.expect_err("..");
     }
 
-    pub async fn a_companion_counts_and_stops_with_its_instance(place: &Place, driver: Open) {
-        let runtime = open(place, driver);
-        let spec = place.spec("/usr/bin/sleep", &["1000"]);
+    pub async fn a_companion_counts_and_stops_with_its_instance(test_dir: &TestDir, driver: Open) {
+        let runtime = open(test_dir, driver);
+        let spec = test_dir.spec("/usr/bin/sleep", &["1000"]);
         runtime.ensure_running(&id("a"), &spec).await.expect("start");
         runtime.ensure_running(&id("a").companion(), &spec).await.expect("start");
         assert!(
@@ -503,13 +507,13 @@ mod promise {
         );
     }
 
-    pub async fn usage_and_host_are_plausible(place: &Place, driver: Open) {
-        let runtime = open(place, driver);
+    pub async fn usage_and_host_are_plausible(test_dir: &TestDir, driver: Open) {
+        let runtime = open(test_dir, driver);
         assert_eq!(
             runtime.usage(&id("a")).await.expect_err("not running").kind,
             ErrorKind::Conflict
         );
-        let busy = place.spec("/usr/bin/timeout", &["1000", "/usr/bin/sha256sum", "/dev/zero"]);
+        let busy = test_dir.spec("/usr/bin/timeout", &["1000", "/usr/bin/sha256sum", "/dev/zero"]);
         runtime.ensure_running(&id("a"), &busy).await.expect("start");
         tokio::time::sleep(Duration::from_millis(800)).await;
         let usage = runtime.usage(&id("a")).await.expect("usage");
@@ -519,12 +523,15 @@ mod promise {
         assert!(usage.disk_read_bytes.is_some(), "our own may be looked at: {usage:?}");
         assert!(usage.disk_written_bytes.is_some(), "our own may be looked at: {usage:?}");
         runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
-        let host = runtime.host_resources(place.path()).await.expect("host");
+        let host = runtime.host_resources(test_dir.path()).await.expect("host");
         assert!(host.cpus > 0);
         assert!(host.memory_bytes > 1 << 26);
         assert!(host.disk_total_bytes >= host.disk_free_bytes);
         assert!(host.boot_id.len() == 36);
         assert_eq!(host.is_root, rustix::process::geteuid().is_root());
-        runtime.host_resources(std::path::Path::new("/no/such/place")).await.expect_err("absent");
+        runtime
+            .host_resources(std::path::Path::new("/no/such/test_dir"))
+            .await
+            .expect_err("absent");
     }
 }

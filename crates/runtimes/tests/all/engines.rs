@@ -1,7 +1,7 @@
 //! Real engines, because they do what small tools do not: PostgreSQL puts every backend into a
 //! session of its own, and both write their titles over their environment.
 
-use crate::common::{self, Place, children, exec, has_ended, id, lives, session};
+use crate::common::{self, TestDir, children, exec, has_ended, id, lives, session};
 use mainstay_drivers::runtime::*;
 use mainstay_runtimes::{Options, ProcessRuntime};
 use mainstay_testkit::eventually;
@@ -16,8 +16,8 @@ use std::{
 
 const POSTGRES: &str = "/usr/lib/postgresql/15/bin";
 
-fn open(place: &Place) -> Arc<ProcessRuntime> {
-    ProcessRuntime::new(place.state(), Options::default()).expect("a runtime")
+fn open(test_dir: &TestDir) -> Arc<ProcessRuntime> {
+    ProcessRuntime::new(test_dir.state(), Options::default()).expect("a runtime")
 }
 
 /// Whether the engine is here and we can be its user; said when not.
@@ -34,15 +34,15 @@ fn have(program: &str, user: &str) -> bool {
     have
 }
 
-fn lose_the_pid(place: &Place, name: &str) {
-    place.forge(name, |r| {
+fn lose_the_pid(test_dir: &TestDir, name: &str) {
+    test_dir.forge(name, |r| {
         r["main"] = json!(null);
         r["phase"] = json!("starting");
     });
 }
 
-async fn postgres(runtime: &dyn Runtime, place: &Place) -> InstanceSpec {
-    let dir = place.path().join("pg");
+async fn postgres(runtime: &dyn Runtime, test_dir: &TestDir) -> InstanceSpec {
+    let dir = test_dir.path().join("pg");
     runtime.put_dir(Some("postgres"), &dir, 0o700).await.expect("dir");
     let data = dir.join("data").display().to_string();
     let mut init = exec(
@@ -65,15 +65,15 @@ async fn postgres(runtime: &dyn Runtime, place: &Place) -> InstanceSpec {
         "-c",
         "fsync=off",
     ];
-    let mut spec = place.spec(&format!("{POSTGRES}/postgres"), &args);
+    let mut spec = test_dir.spec(&format!("{POSTGRES}/postgres"), &args);
     (spec.user, spec.working_dir, spec.log_file) =
         (Some("postgres".into()), dir.clone(), dir.join("log"));
     spec.stop_signal = Signal::Int;
     spec
 }
 
-async fn ready(runtime: &dyn Runtime, place: &Place) {
-    let sockets = place.path().join("pg").display().to_string();
+async fn ready(runtime: &dyn Runtime, test_dir: &TestDir) {
+    let sockets = test_dir.path().join("pg").display().to_string();
     for _ in 0..200 {
         let asked = exec(&format!("{POSTGRES}/pg_isready"), &["-q", "-h", &sockets]);
         if runtime.exec(asked).await.expect("pg_isready").status == 0 {
@@ -89,11 +89,11 @@ async fn postgresql_is_held_with_all_its_backends() {
     if !have(&format!("{POSTGRES}/postgres"), "postgres") {
         return;
     }
-    let mut place = Place::new();
-    let runtime = open(&place);
-    let spec = postgres(&*runtime, &place).await;
+    let mut test_dir = TestDir::new();
+    let runtime = open(&test_dir);
+    let spec = postgres(&*runtime, &test_dir).await;
     let pid = runtime.ensure_running(&id("pg"), &spec).await.expect("start").pid.expect("pid");
-    ready(&*runtime, &place).await;
+    ready(&*runtime, &test_dir).await;
     let backends =
         eventually("the backends", async || Some(children(pid)).filter(|c| c.len() >= 4)).await;
     backends.iter().for_each(|b| assert_ne!(session(*b), Some(pid), "backends leave the session"));
@@ -109,8 +109,8 @@ async fn postgresql_is_held_with_all_its_backends() {
 
     // The pid was lost: it is found by its mark and not mistaken for one of its backends.
     drop(runtime);
-    lose_the_pid(&place, "pg");
-    let runtime = open(&place);
+    lose_the_pid(&test_dir, "pg");
+    let runtime = open(&test_dir);
     assert_eq!(runtime.list().await.expect("list")[0].pid, Some(pid));
 
     // The main process is shot while nobody looks and leaves its backends, stopped, behind: nothing
@@ -118,19 +118,19 @@ async fn postgresql_is_held_with_all_its_backends() {
     let backends = children(pid);
     drop(runtime);
     for backend in &backends {
-        place.mind(*backend);
+        test_dir.kill_on_drop(*backend);
         let backend = rustix::process::Pid::from_raw(*backend).expect("pid");
         rustix::process::kill_process(backend, rustix::process::Signal::STOP).expect("stop");
     }
     common::kill(pid);
     eventually("its end", async || has_ended(pid)).await;
     assert!(backends.iter().all(|b| lives(*b)));
-    let runtime = open(&place);
+    let runtime = open(&test_dir);
     let state = runtime.list().await.expect("list").remove(0).state;
     assert!(matches!(state, InstanceState::Crashed { .. }), "{state:?}");
     let again = runtime.ensure_running(&id("pg"), &spec).await.expect("start").pid.expect("pid");
     assert!(backends.iter().all(|b| !lives(*b)), "two incarnations never touch the same data");
-    ready(&*runtime, &place).await;
+    ready(&*runtime, &test_dir).await;
 
     let backends = children(again);
     runtime.stop(&id("pg"), StopMode::Graceful).await.expect("stop");
@@ -139,7 +139,7 @@ async fn postgresql_is_held_with_all_its_backends() {
     let log = runtime.logs(&id("pg"), 1).await.expect("logs");
     assert!(log[0].contains("database system is shut down"), "{log:?}");
     let pid = runtime.ensure_running(&id("pg"), &spec).await.expect("start").pid.expect("pid");
-    ready(&*runtime, &place).await;
+    ready(&*runtime, &test_dir).await;
     let backends = children(pid);
     runtime.stop(&id("pg"), StopMode::Kill).await.expect("kill");
     assert!(!lives(pid));
@@ -152,9 +152,9 @@ async fn postgresql_starts_over_stale_lock_files_but_never_twice() {
     if !have(&format!("{POSTGRES}/postgres"), "postgres") {
         return;
     }
-    let mut place = Place::new();
-    let runtime = open(&place);
-    let mut spec = postgres(&*runtime, &place).await;
+    let mut test_dir = TestDir::new();
+    let runtime = open(&test_dir);
+    let mut spec = postgres(&*runtime, &test_dir).await;
     spec.lock_files = vec![
         spec.working_dir.join("data/postmaster.pid"),
         spec.working_dir.join(".s.PGSQL.5432.lock"),
@@ -176,8 +176,8 @@ async fn postgresql_starts_over_stale_lock_files_but_never_twice() {
     // A server that was started by hand keeps its lock.
     let mut first = by_hand(&spec.program, &spec.args);
     let pid = first.id().cast_signed();
-    place.mind(pid);
-    ready(&*runtime, &place).await;
+    test_dir.kill_on_drop(pid);
+    ready(&*runtime, &test_dir).await;
     let second = runtime.ensure_running(&id("pg"), &spec).await.expect("start").pid;
     eventually("the refusal", async || {
         std::fs::read_to_string(&spec.log_file).ok().filter(|l| l.contains("already exists"))
@@ -194,19 +194,19 @@ async fn postgresql_starts_over_stale_lock_files_but_never_twice() {
     first.kill().expect("kill");
     eventually("its end", async || has_ended(pid) && backends.iter().all(|b| has_ended(*b))).await;
     runtime.ensure_running(&id("pg"), &spec).await.expect("start");
-    ready(&*runtime, &place).await;
+    ready(&*runtime, &test_dir).await;
     first.wait().expect("reap");
 
     // After a power cut, another process of the same user has the pid.
     runtime.stop(&id("pg"), StopMode::Kill).await.expect("kill");
     let mut other = by_hand(Path::new("/bin/sleep"), &["600".into()]);
-    place.mind(other.id().cast_signed());
+    test_dir.kill_on_drop(other.id().cast_signed());
     for (file, lock) in spec.lock_files.iter().zip(&locks) {
         std::fs::write(file, lock.replacen(&pid.to_string(), &other.id().to_string(), 1))
             .expect("a lock");
     }
     runtime.ensure_running(&id("pg"), &spec).await.expect("start");
-    ready(&*runtime, &place).await;
+    ready(&*runtime, &test_dir).await;
     assert!(other.try_wait().expect("its state").is_none(), "the other process is left alone");
     runtime.stop(&id("pg"), StopMode::Graceful).await.expect("stop");
     other.kill().and_then(|()| other.wait()).expect("its end");
@@ -218,12 +218,12 @@ async fn redis_is_found_though_it_overwrites_its_environment() {
     if !have(program, "redis") {
         return;
     }
-    let place = Place::new();
-    let runtime = open(&place);
-    let dir = place.path().join("redis");
+    let test_dir = TestDir::new();
+    let runtime = open(&test_dir);
+    let dir = test_dir.path().join("redis");
     runtime.put_dir(Some("redis"), &dir, 0o700).await.expect("dir");
     let socket = dir.join("s");
-    let mut spec = place.spec(
+    let mut spec = test_dir.spec(
         program,
         &["--port", "0", "--unixsocket", socket.to_str().expect("path"), "--save", ""],
     );
@@ -239,8 +239,8 @@ async fn redis_is_found_though_it_overwrites_its_environment() {
     };
     eventually("that Redis overwrites its environment", async || !is_marked()).await;
     drop(runtime);
-    lose_the_pid(&place, "rd");
-    let runtime = open(&place);
+    lose_the_pid(&test_dir, "rd");
+    let runtime = open(&test_dir);
     assert_eq!(runtime.list().await.expect("list")[0].pid, Some(pid));
     runtime.stop(&id("rd"), StopMode::Graceful).await.expect("stop");
     assert!(!lives(pid));

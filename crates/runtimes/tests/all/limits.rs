@@ -1,18 +1,18 @@
 //! Limits by cgroup v2, where the machine has it.
 
-use crate::common::{Place, id};
+use crate::common::{TestDir, id};
 use mainstay_drivers::runtime::*;
 use mainstay_testkit::{eventually, saw};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_instance_is_held_to_its_limits() {
-    let place = Place::new();
+    let test_dir = TestDir::new();
     let id = id(&format!("limited-{}", std::process::id()));
-    let runtime = (mainstay_runtimes::all()[0].open)(place.state()).unwrap();
+    let runtime = (mainstay_runtimes::all()[0].open)(test_dir.state()).unwrap();
     let limits = ResourceLimits { cpus: 1, memory_bytes: 32 << 20 };
     let group = format!("/sys/fs/cgroup/mainstay/{id}");
     let running =
-        runtime.ensure_running(&id, &place.spec("/usr/bin/sleep", &["1000"])).await.unwrap();
+        runtime.ensure_running(&id, &test_dir.spec("/usr/bin/sleep", &["1000"])).await.unwrap();
     if let Err(e) = runtime.set_limits(&id, limits).await {
         runtime.remove(&id).await.unwrap();
         assert_eq!(e.code, "no_cgroups");
@@ -29,10 +29,10 @@ async fn an_instance_is_held_to_its_limits() {
     // As after a reboot.
     std::fs::remove_dir(&group).unwrap();
     drop(runtime);
-    let runtime = (mainstay_runtimes::all()[0].open)(place.state()).unwrap();
+    let runtime = (mainstay_runtimes::all()[0].open)(test_dir.state()).unwrap();
     // Memory that a process has before it is moved into its group is not counted.
     let fill = "until grep -q /mainstay/limited- /proc/$$/cgroup; do sleep 0.1; done; exec dd if=/dev/zero of=/dev/null bs=64M";
-    runtime.ensure_running(&id, &place.spec("/bin/sh", &["-c", fill])).await.unwrap();
+    runtime.ensure_running(&id, &test_dir.spec("/bin/sh", &["-c", fill])).await.unwrap();
     eventually("it is killed at its memory limit", async || {
         !saw(read("memory.events")).contains("oom_kill 0")
     })
@@ -49,7 +49,7 @@ async fn an_instance_is_held_to_its_limits() {
     let kills = runtime.check_limits(&id).await.unwrap().kills;
     assert_eq!(kills[0].limit_bytes, Some(32 << 20));
     drop(runtime);
-    let runtime = (mainstay_runtimes::all()[0].open)(place.state()).unwrap();
+    let runtime = (mainstay_runtimes::all()[0].open)(test_dir.state()).unwrap();
     assert_eq!(runtime.check_limits(&id).await.unwrap().kills, kills);
     runtime.remove(&id).await.unwrap();
     assert!(!std::path::Path::new(&group).exists());
@@ -57,11 +57,11 @@ async fn an_instance_is_held_to_its_limits() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn databases_without_limits_leave_memory_to_mainstay() {
-    let place = Place::new();
-    let runtime = (mainstay_runtimes::all()[0].open)(place.state()).unwrap();
+    let test_dir = TestDir::new();
+    let runtime = (mainstay_runtimes::all()[0].open)(test_dir.state()).unwrap();
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let group_of = async |name: &str, user: Option<&str>| {
-        let mut spec = place.spec("/usr/bin/sleep", &["1000"]);
+        let mut spec = test_dir.spec("/usr/bin/sleep", &["1000"]);
         spec.user = user.map(String::from);
         spec.working_dir = "/".into();
         let pid = runtime.ensure_running(&id(name), &spec).await.unwrap().pid.unwrap();
@@ -77,6 +77,6 @@ async fn databases_without_limits_leave_memory_to_mainstay() {
     assert_eq!(group_of("gateway", None).await, read("/proc/self/cgroup"));
     assert_eq!(group_of("database", Some("nobody")).await, "0::/mainstay/shared\n");
     let limit: u64 = read("/sys/fs/cgroup/mainstay/memory.max").trim().parse().unwrap();
-    let total = runtime.host_resources(&place.state()).await.unwrap().memory_bytes;
+    let total = runtime.host_resources(&test_dir.state()).await.unwrap().memory_bytes;
     assert!(limit > total / 2 && limit <= total - (192 << 20), "{limit} of {total}");
 }

@@ -2,7 +2,7 @@
 //! and other processes are never signalled.
 
 use crate::common::{
-    self, Place, children, exec, has_ended, id, lives, parent, session, start_ticks, state,
+    self, TestDir, children, exec, has_ended, id, lives, parent, session, start_ticks, state,
 };
 use mainstay_drivers::runtime::*;
 use mainstay_runtimes::{Options, ProcessRuntime, TracedRuntime};
@@ -14,13 +14,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-fn open(place: &Place) -> Arc<ProcessRuntime> {
-    ProcessRuntime::new(place.state(), Options::default()).expect("a runtime")
+fn open(test_dir: &TestDir) -> Arc<ProcessRuntime> {
+    ProcessRuntime::new(test_dir.state(), Options::default()).expect("a runtime")
 }
 
 /// A sleeping process that belongs to nobody's instance.
-async fn stranger(place: &mut Place) -> i32 {
-    let other = Place::new();
+async fn stranger(test_dir: &mut TestDir) -> i32 {
+    let other = TestDir::new();
     let runtime = ProcessRuntime::new(other.state(), Options::default()).expect("a runtime");
     let pid = runtime
         .ensure_running(&id("stranger"), &other.spec("/usr/bin/sleep", &["1000"]))
@@ -29,23 +29,23 @@ async fn stranger(place: &mut Place) -> i32 {
         .pid
         .expect("pid");
     drop(runtime);
-    std::fs::remove_dir_all(other.state()).expect("remove"); // from here on `place` minds it
-    place.mind(pid)
+    std::fs::remove_dir_all(other.state()).expect("remove");
+    test_dir.kill_on_drop(pid)
 }
 
 #[tokio::test]
 async fn an_instance_is_nobodys_child_in_effect() {
-    let place = Place::new();
-    let runtime = open(&place);
+    let test_dir = TestDir::new();
+    let runtime = open(&test_dir);
     let pid = runtime
-        .ensure_running(&id("a"), &place.spec("/usr/bin/sleep", &["1000"]))
+        .ensure_running(&id("a"), &test_dir.spec("/usr/bin/sleep", &["1000"]))
         .await
         .expect("start")
         .pid
         .expect("pid");
     assert_eq!(session(pid), Some(pid), "a session, and with it a group, of its own");
     let link = |fd: u32| std::fs::read_link(format!("/proc/{pid}/fd/{fd}")).expect("fd");
-    assert!(link(1) == place.path().join("out.log"));
+    assert!(link(1) == test_dir.path().join("out.log"));
     assert!(link(2) == link(1));
     let flags = std::fs::read_to_string(format!("/proc/{pid}/fdinfo/1")).expect("fdinfo");
     let flags = flags.lines().find_map(|l| l.strip_prefix("flags:")).expect("flags").trim();
@@ -55,9 +55,9 @@ async fn an_instance_is_nobodys_child_in_effect() {
         3,
         "nothing else of ours is open in it"
     );
-    let record = std::fs::metadata(place.state().join("a.json")).expect("record");
+    let record = std::fs::metadata(test_dir.state().join("a.json")).expect("record");
     assert_eq!(
-        (record.mode() & 0o777, std::fs::metadata(place.state()).expect("dir").mode() & 0o777),
+        (record.mode() & 0o777, std::fs::metadata(test_dir.state()).expect("dir").mode() & 0o777),
         (0o600, 0o700)
     );
     runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
@@ -65,25 +65,25 @@ async fn an_instance_is_nobodys_child_in_effect() {
 
 #[tokio::test]
 async fn a_stranger_with_a_reused_pid_is_never_signalled() {
-    let mut place = Place::new();
-    let stranger = stranger(&mut place).await;
-    let mut spec = place.spec("/usr/bin/sleep", &["1000"]);
+    let mut test_dir = TestDir::new();
+    let stranger = stranger(&mut test_dir).await;
+    let mut spec = test_dir.spec("/usr/bin/sleep", &["1000"]);
     spec.restarts = 3;
-    let forged = |place: &Place, start: u64, phase: &str| {
-        place.forge("a", |r| {
+    let forged = |test_dir: &TestDir, start: u64, phase: &str| {
+        test_dir.forge("a", |r| {
             r["main"] = json!({"pid": stranger, "start_ticks": start, "started_at": "2026-01-01T00:00:00Z"});
             r["phase"] = json!(phase);
         });
     };
     let ticks = start_ticks(stranger).expect("ticks");
     for phase in ["running", "stopping", "crashed", "stopped", "starting"] {
-        let runtime = open(&place);
+        let runtime = open(&test_dir);
         runtime.ensure_running(&id("a"), &spec).await.expect("start");
         runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
         drop(runtime);
-        forged(&place, ticks - 1, phase);
-        place.forge("a", |r| r["detail"] = json!("it fell"));
-        let runtime = open(&place);
+        forged(&test_dir, ticks - 1, phase);
+        test_dir.forge("a", |r| r["detail"] = json!("it fell"));
+        let runtime = open(&test_dir);
         let seen = runtime.inspect(&id("a")).await.expect("look");
         assert_eq!(seen.pid, None, "{phase}");
         assert_ne!(seen.state, InstanceState::Running, "{phase}");
@@ -98,14 +98,14 @@ async fn a_stranger_with_a_reused_pid_is_never_signalled() {
 
 #[tokio::test]
 async fn a_record_of_before_a_reboot_names_nobody() {
-    let mut place = Place::new();
-    let runtime = open(&place);
-    let spec = place.spec("/usr/bin/sleep", &["1000"]);
+    let mut test_dir = TestDir::new();
+    let runtime = open(&test_dir);
+    let spec = test_dir.spec("/usr/bin/sleep", &["1000"]);
     let pid = runtime.ensure_running(&id("a"), &spec).await.expect("start").pid.expect("pid");
-    place.mind(pid);
+    test_dir.kill_on_drop(pid);
     drop(runtime);
-    place.forge("a", |r| r["boot_id"] = json!("00000000-0000-0000-0000-000000000000"));
-    let runtime = open(&place);
+    test_dir.forge("a", |r| r["boot_id"] = json!("00000000-0000-0000-0000-000000000000"));
+    let runtime = open(&test_dir);
     let seen = runtime.list().await.expect("list").remove(0);
     assert!(
         matches!(&seen.state, InstanceState::Crashed { detail } if detail.contains("host was restarted")),
@@ -117,20 +117,20 @@ async fn a_record_of_before_a_reboot_names_nobody() {
 
 #[tokio::test]
 async fn a_process_whose_pid_was_never_recorded_is_found_by_its_mark() {
-    let place = Place::new();
-    let spec = place.spec("/usr/bin/timeout", &["1000", "/usr/bin/sleep", "1000"]);
-    let started = open(&place).ensure_running(&id("a"), &spec).await.expect("start");
+    let test_dir = TestDir::new();
+    let spec = test_dir.spec("/usr/bin/timeout", &["1000", "/usr/bin/sleep", "1000"]);
+    let started = open(&test_dir).ensure_running(&id("a"), &spec).await.expect("start");
     let intent = |r: &mut serde_json::Value| {
         r["main"] = json!(null);
         r["phase"] = json!("starting");
     };
-    place.forge("a", intent);
-    let runtime = open(&place);
+    test_dir.forge("a", intent);
+    let runtime = open(&test_dir);
     let found = runtime.list().await.expect("list").remove(0);
     assert_eq!((found.pid, &found.state), (started.pid, &InstanceState::Running));
     assert_eq!(runtime.ensure_running(&id("a"), &spec).await.expect("ensure").pid, started.pid);
     assert_eq!(
-        place.record("a")["main"]["pid"].as_i64(),
+        test_dir.record("a")["main"]["pid"].as_i64(),
         started.pid.map(i64::from),
         "and it is recorded now"
     );
@@ -138,23 +138,23 @@ async fn a_process_whose_pid_was_never_recorded_is_found_by_its_mark() {
     assert!(!lives(started.pid.expect("pid")));
     drop(runtime);
     // An intent that came to nothing is a stopped instance.
-    place.forge("a", intent);
-    assert_eq!(open(&place).list().await.expect("list").remove(0).state, InstanceState::Stopped);
+    test_dir.forge("a", intent);
+    assert_eq!(open(&test_dir).list().await.expect("list").remove(0).state, InstanceState::Stopped);
 }
 
 #[tokio::test]
 async fn a_stop_takes_along_who_left_the_session() {
-    let mut place = Place::new();
-    let runtime = open(&place);
+    let mut test_dir = TestDir::new();
+    let runtime = open(&test_dir);
     // As PostgreSQL's backends: a child in a session of its own, deaf to the signal for the parent.
-    let spec = place.spec("/usr/bin/setsid", &["--fork", "--wait", "/usr/bin/sleep", "1000"]);
+    let spec = test_dir.spec("/usr/bin/setsid", &["--fork", "--wait", "/usr/bin/sleep", "1000"]);
     for mode in [StopMode::Graceful, StopMode::Kill] {
         let pid = runtime.ensure_running(&id("a"), &spec).await.expect("start").pid.expect("pid");
         let child = eventually("the child", async || {
             children(pid).first().copied().filter(|c| session(*c) == Some(*c))
         })
         .await;
-        place.mind(child);
+        test_dir.kill_on_drop(child);
         assert!(runtime.usage(&id("a")).await.expect("usage").open_files.is_some_and(|n| n >= 6));
         runtime.stop(&id("a"), mode).await.expect("stop");
         assert!(!lives(child), "{mode:?}");
@@ -164,9 +164,10 @@ async fn a_stop_takes_along_who_left_the_session() {
 
 #[tokio::test]
 async fn what_a_crashed_instance_left_is_ended_before_it_starts_again() {
-    let mut place = Place::new();
-    let runtime = open(&place);
-    let mut spec = place.spec("/usr/bin/setsid", &["--fork", "--wait", "/usr/bin/sleep", "1000"]);
+    let mut test_dir = TestDir::new();
+    let runtime = open(&test_dir);
+    let mut spec =
+        test_dir.spec("/usr/bin/setsid", &["--fork", "--wait", "/usr/bin/sleep", "1000"]);
     spec.restarts = 1;
     let mut events = runtime.subscribe();
     let pid = runtime.ensure_running(&id("a"), &spec).await.expect("start").pid.expect("pid");
@@ -174,7 +175,7 @@ async fn what_a_crashed_instance_left_is_ended_before_it_starts_again() {
         children(pid).first().copied().filter(|c| session(*c) == Some(*c))
     })
     .await;
-    place.mind(child);
+    test_dir.kill_on_drop(child);
     common::kill(pid);
     assert!(matches!(
         events.recv().await.expect("event"),
@@ -187,11 +188,11 @@ async fn what_a_crashed_instance_left_is_ended_before_it_starts_again() {
 
 #[tokio::test]
 async fn an_instance_that_ran_for_a_while_is_counted_anew() {
-    let place = Place::new();
+    let test_dir = TestDir::new();
     let options = Options { steady_after: Duration::from_millis(300), ..Options::default() };
-    let runtime = ProcessRuntime::new(place.state(), options).expect("a runtime");
+    let runtime = ProcessRuntime::new(test_dir.state(), options).expect("a runtime");
     let mut events = runtime.subscribe();
-    let mut spec = place.spec("/usr/bin/sleep", &["0.5"]);
+    let mut spec = test_dir.spec("/usr/bin/sleep", &["0.5"]);
     spec.restarts = 1;
     runtime.ensure_running(&id("a"), &spec).await.expect("start");
     for _ in 0..3 {
@@ -207,9 +208,10 @@ async fn an_instance_that_ran_for_a_while_is_counted_anew() {
 
 #[tokio::test]
 async fn a_stop_goes_on_when_nobody_waits_for_it() {
-    let place = Place::new();
-    let runtime = open(&place);
-    let mut spec = place.spec("/usr/bin/env", &["--ignore-signal=TERM", "/usr/bin/sleep", "1000"]);
+    let test_dir = TestDir::new();
+    let runtime = open(&test_dir);
+    let mut spec =
+        test_dir.spec("/usr/bin/env", &["--ignore-signal=TERM", "/usr/bin/sleep", "1000"]);
     spec.grace = Duration::from_secs(3);
     let pid = runtime.ensure_running(&id("a"), &spec).await.expect("start").pid.expect("pid");
     eventually("it ignores the signal", async || {
@@ -219,42 +221,46 @@ async fn a_stop_goes_on_when_nobody_waits_for_it() {
     let instance = id("a");
     tokio::select! {
         stopped = runtime.stop(&instance, StopMode::Graceful) => panic!("it had no grace period: {stopped:?}"),
-        () = eventually("the stop begins", async || place.record("a")["phase"] == "stopping") => {}
+        () = eventually("the stop begins", async || test_dir.record("a")["phase"] == "stopping") => {}
     }
     let began = Instant::now();
     assert_eq!(runtime.inspect(&id("a")).await.expect("look").pid, Some(pid));
     assert_fast("inspecting an instance that stops", began.elapsed(), Duration::from_millis(200));
     eventually("the end", async || !lives(pid)).await;
-    eventually("the record", async || place.record("a")["phase"] == "stopped").await;
+    eventually("the record", async || test_dir.record("a")["phase"] == "stopped").await;
 }
 
 #[tokio::test]
 async fn a_stop_that_we_did_not_live_to_see_is_no_crash() {
-    let place = Place::new();
-    let spec = place.spec("/usr/bin/sleep", &["1000"]);
-    let pid = open(&place).ensure_running(&id("a"), &spec).await.expect("start").pid.expect("pid");
-    place.forge("a", |r| r["phase"] = json!("stopping"));
-    let runtime = open(&place);
+    let test_dir = TestDir::new();
+    let spec = test_dir.spec("/usr/bin/sleep", &["1000"]);
+    let pid =
+        open(&test_dir).ensure_running(&id("a"), &spec).await.expect("start").pid.expect("pid");
+    test_dir.forge("a", |r| r["phase"] = json!("stopping"));
+    let runtime = open(&test_dir);
     assert_eq!(runtime.inspect(&id("a")).await.expect("look").pid, Some(pid));
     let again = runtime.ensure_running(&id("a"), &spec).await.expect("start");
     assert!(again.pid != Some(pid), "the stop is finished before the start");
     assert!(!lives(pid), "the stop is finished before the start");
     drop(runtime);
-    place.forge("a", |r| r["phase"] = json!("stopping"));
+    test_dir.forge("a", |r| r["phase"] = json!("stopping"));
     common::kill(again.pid.expect("pid"));
     eventually("the end", async || has_ended(again.pid.expect("pid"))).await;
-    assert_eq!(open(&place).inspect(&id("a")).await.expect("look").state, InstanceState::Stopped);
+    assert_eq!(
+        open(&test_dir).inspect(&id("a")).await.expect("look").state,
+        InstanceState::Stopped
+    );
 }
 
 #[tokio::test]
 async fn a_damaged_record_hides_no_other_and_starts_nothing_twice() {
-    let place = Place::new();
-    let runtime = open(&place);
-    let spec = place.spec("/usr/bin/sleep", &["1000"]);
+    let test_dir = TestDir::new();
+    let runtime = open(&test_dir);
+    let spec = test_dir.spec("/usr/bin/sleep", &["1000"]);
     runtime.ensure_running(&id("good"), &spec).await.expect("start");
-    std::fs::write(place.state().join("bad.json"), "{").expect("write");
+    std::fs::write(test_dir.state().join("bad.json"), "{").expect("write");
     drop(runtime);
-    let runtime = open(&place);
+    let runtime = open(&test_dir);
     assert_eq!(runtime.list().await.expect("list").len(), 1);
     let error = runtime.ensure_running(&id("bad"), &spec).await.expect_err("damaged");
     assert!(error.message.contains("bad.json"), "{error}");
@@ -293,8 +299,8 @@ fn unusual_seconds() -> String {
 
 #[tokio::test]
 async fn a_tool_takes_its_grandchildren_along() {
-    let place = Place::new();
-    let runtime = open(&place);
+    let test_dir = TestDir::new();
+    let runtime = open(&test_dir);
     let seconds = unusual_seconds();
     let mut tool = grandchild(&seconds);
     tool.timeout = Duration::from_millis(600);
@@ -306,8 +312,8 @@ async fn a_tool_takes_its_grandchildren_along() {
 
 #[tokio::test]
 async fn a_tool_nobody_waits_for_is_ended() {
-    let place = Place::new();
-    let runtime = open(&place);
+    let test_dir = TestDir::new();
+    let runtime = open(&test_dir);
     let seconds = unusual_seconds();
     let tool = grandchild(&seconds);
     let run = tokio::spawn(async move { runtime.exec(tool).await });
@@ -323,14 +329,14 @@ async fn a_tool_nobody_waits_for_is_ended() {
 
 #[tokio::test]
 async fn a_tool_of_a_former_life_is_ended() {
-    let place = Place::new();
-    let runtime = open(&place);
+    let test_dir = TestDir::new();
+    let runtime = open(&test_dir);
     let seconds = unusual_seconds();
     let tool = grandchild(&seconds);
     let run = tokio::spawn(async move { runtime.exec(tool).await });
     let pid = eventually("the grandchild", async || sleeper(&seconds)).await;
     let _again = tokio::task::spawn_blocking({
-        let state = place.state();
+        let state = test_dir.state();
         move || ProcessRuntime::new(state, Options::default())
     })
     .await
@@ -342,24 +348,24 @@ async fn a_tool_of_a_former_life_is_ended() {
 
 #[tokio::test]
 async fn logs_are_kept_small_under_a_running_instance() {
-    let place = Place::new();
+    let test_dir = TestDir::new();
     let options = Options {
         log_bytes: 1 << 20,
         rotate_every: Duration::from_millis(50),
         ..Options::default()
     };
-    let runtime = ProcessRuntime::new(place.state(), options).expect("a runtime");
+    let runtime = ProcessRuntime::new(test_dir.state(), options).expect("a runtime");
     runtime
-        .ensure_running(&id("a"), &place.spec("/usr/bin/timeout", &["2", "/usr/bin/yes"]))
+        .ensure_running(&id("a"), &test_dir.spec("/usr/bin/timeout", &["2", "/usr/bin/yes"]))
         .await
         .expect("start");
-    eventually("two old ones", async || place.path().join("out.log.2").exists()).await;
+    eventually("two old ones", async || test_dir.path().join("out.log.2").exists()).await;
     runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
     eventually("a small one", async || {
-        std::fs::metadata(place.path().join("out.log")).expect("log").len() <= 1 << 20
+        std::fs::metadata(test_dir.path().join("out.log")).expect("log").len() <= 1 << 20
     })
     .await;
-    let names = std::fs::read_dir(place.path()).expect("dir").count();
+    let names = std::fs::read_dir(test_dir.path()).expect("dir").count();
     assert_eq!(names, 4, "the state, the log and two old ones");
     assert_eq!(
         runtime.logs(&id("a"), 3).await.expect("logs").last().map(String::as_str),
@@ -369,10 +375,10 @@ async fn logs_are_kept_small_under_a_running_instance() {
 
 #[tokio::test]
 async fn the_traced_runtime_is_the_runtime() {
-    let place = Place::new();
-    let traced = TracedRuntime::new(open(&place));
+    let test_dir = TestDir::new();
+    let traced = TracedRuntime::new(open(&test_dir));
     let started = traced
-        .ensure_running(&id("a"), &place.spec("/usr/bin/sleep", &["1000"]))
+        .ensure_running(&id("a"), &test_dir.spec("/usr/bin/sleep", &["1000"]))
         .await
         .expect("start");
     assert_eq!(traced.list().await.expect("list"), [started]);
@@ -380,14 +386,10 @@ async fn the_traced_runtime_is_the_runtime() {
     assert_eq!(traced.inspect(&id("a")).await.expect("look").state, InstanceState::Stopped);
 }
 
-/// Not a test by itself: the life of a Mainstay that starts an instance and is killed with all of
-/// its process group, for [`killing_us_with_all_our_group_stops_nothing`].
-#[tokio::test]
-async fn a_life_cut_short() {
-    let Ok(dir) = std::env::var("TEST_PLACE") else { return };
-    let dir = std::path::PathBuf::from(dir);
+/// Acts as a Mainstay that starts an instance, and is then killed with all of its process group.
+async fn start_instance_and_die(dir: std::path::PathBuf) {
     let runtime = ProcessRuntime::new(dir.join("state"), Options::default()).expect("a runtime");
-    let mut spec = Place::new().spec("/usr/bin/sleep", &["1000"]);
+    let mut spec = TestDir::new().spec("/usr/bin/sleep", &["1000"]);
     (spec.working_dir, spec.log_file) = (dir.clone(), dir.join("out.log"));
     runtime.ensure_running(&id("a"), &spec).await.expect("start");
     rustix::process::kill_current_process_group(rustix::process::Signal::KILL).expect("kill");
@@ -395,13 +397,20 @@ async fn a_life_cut_short() {
 
 #[tokio::test]
 async fn killing_us_with_all_our_group_stops_nothing() {
-    let outer = Place::new();
-    let place = Place::new();
+    // The test runs itself again, as the process that is killed.
+    if let Ok(dir) = std::env::var("TEST_DIR") {
+        return start_instance_and_die(dir.into()).await;
+    }
+    let outer = TestDir::new();
+    let test_dir = TestDir::new();
     let us = std::env::current_exe().expect("path");
-    let mut life = exec(us.to_str().expect("path"), &["--exact", "process::a_life_cut_short"]);
-    life.env.insert("TEST_PLACE".into(), place.path().to_str().expect("path").into());
+    let mut life = exec(
+        us.to_str().expect("path"),
+        &["--exact", "process::killing_us_with_all_our_group_stops_nothing"],
+    );
+    life.env.insert("TEST_DIR".into(), test_dir.path().to_str().expect("path").into());
     assert_eq!(open(&outer).exec(life).await.expect("run").status, -9);
-    let runtime = open(&place);
+    let runtime = open(&test_dir);
     let mut events = runtime.subscribe();
     let found = runtime.list().await.expect("list").remove(0);
     let pid = found.pid.expect("alive");
@@ -456,11 +465,11 @@ mod as_root {
     #[tokio::test]
     async fn instances_and_tools_run_as_their_user() {
         let uid = needs!();
-        let place = Place::new();
-        let runtime = open(&place);
-        let dir = place.path().join("node");
+        let test_dir = TestDir::new();
+        let runtime = open(&test_dir);
+        let dir = test_dir.path().join("node");
         runtime.put_dir(Some(USER), &dir, 0o700).await.expect("dir");
-        let mut spec = place.spec("/usr/bin/sleep", &["1000"]);
+        let mut spec = test_dir.spec("/usr/bin/sleep", &["1000"]);
         (spec.user, spec.working_dir, spec.log_file) =
             (Some(USER.into()), dir.clone(), dir.join("node.log"));
         let pid = runtime.ensure_running(&id("a"), &spec).await.expect("start").pid.expect("pid");
@@ -476,7 +485,7 @@ mod as_root {
         assert_eq!(line("Uid:"), [uid.to_string().as_str(); 4]);
         assert!(line("Groups:").is_empty(), "none of root's groups");
         assert_eq!(std::fs::metadata(&spec.log_file).expect("log").uid(), uid);
-        let found = open(&place).inspect(&id("a")).await.expect("look");
+        let found = open(&test_dir).inspect(&id("a")).await.expect("look");
         assert_eq!(found.pid, Some(pid));
         runtime.stop(&id("a"), StopMode::Graceful).await.expect("stop");
         let mut whoami = exec("/usr/bin/id", &["-u"]);
@@ -490,13 +499,13 @@ mod as_root {
     #[tokio::test]
     async fn files_and_directories_belong_to_their_user() {
         let uid = needs!();
-        let place = Place::new();
-        let runtime = open(&place);
-        let node = place.path().join("nodes/nd_1");
+        let test_dir = TestDir::new();
+        let runtime = open(&test_dir);
+        let node = test_dir.path().join("nodes/nd_1");
         runtime.put_dir(Some(USER), &node, 0o700).await.expect("dir");
         runtime.put_dir(Some(USER), &node.join("data/deep"), 0o700).await.expect("dir");
         let owner = |path: &str| {
-            std::fs::metadata(place.path().join(path))
+            std::fs::metadata(test_dir.path().join(path))
                 .map(|m| (m.uid(), m.mode() & 0o777))
                 .expect("stat")
         };
@@ -514,9 +523,9 @@ mod as_root {
     #[tokio::test]
     async fn a_parent_the_user_cannot_enter_is_refused_with_what_mends_it() {
         needs!();
-        let place = Place::new();
-        let runtime = open(&place);
-        let closed = place.path().join("closed");
+        let test_dir = TestDir::new();
+        let runtime = open(&test_dir);
+        let closed = test_dir.path().join("closed");
         std::fs::create_dir(&closed).expect("dir");
         std::fs::set_permissions(&closed, PermissionsExt::from_mode(0o700)).expect("mode");
         let error =
@@ -528,10 +537,10 @@ mod as_root {
     #[tokio::test]
     async fn a_link_planted_by_the_user_leads_nowhere() {
         let uid = needs!();
-        let place = Place::new();
-        let runtime = open(&place);
-        let node = place.path().join("node");
-        let secret = place.path().join("secret");
+        let test_dir = TestDir::new();
+        let runtime = open(&test_dir);
+        let node = test_dir.path().join("node");
+        let secret = test_dir.path().join("secret");
         runtime.put_dir(Some(USER), &node, 0o700).await.expect("dir");
         std::fs::create_dir(&secret).expect("dir");
         std::os::unix::fs::symlink(&secret, node.join("log")).expect("link");
@@ -539,7 +548,7 @@ mod as_root {
         let file = FileSpec { path: node.join("log/f"), content: b"x".into(), mode: 0o600 };
         runtime.put_files(Some(USER), vec![file]).await.expect_err("through a link");
         runtime.put_dir(Some(USER), &node.join("log"), 0o777).await.expect_err("onto a link");
-        let mut spec = place.spec("/usr/bin/sleep", &["1"]);
+        let mut spec = test_dir.spec("/usr/bin/sleep", &["1"]);
         spec.log_file = node.join("log/out");
         runtime.ensure_running(&id("a"), &spec).await.expect_err("a log through a link");
         std::os::unix::fs::symlink(secret.join("f"), node.join("out")).expect("link");
@@ -548,9 +557,9 @@ mod as_root {
         assert_eq!(std::fs::read_dir(&secret).expect("dir").count(), 0);
         assert_eq!(std::fs::metadata(&secret).expect("stat").uid(), 0);
         // A link of root's own, in a place only root writes to, is how data directories are moved.
-        std::os::unix::fs::symlink(&node, place.path().join("moved")).expect("link");
+        std::os::unix::fs::symlink(&node, test_dir.path().join("moved")).expect("link");
         runtime
-            .put_dir(Some(USER), &place.path().join("moved/data"), 0o700)
+            .put_dir(Some(USER), &test_dir.path().join("moved/data"), 0o700)
             .await
             .expect("through root's link");
         assert_eq!(std::fs::metadata(node.join("data")).expect("stat").uid(), uid);
@@ -559,12 +568,12 @@ mod as_root {
 
 #[tokio::test]
 async fn what_is_offline_reaches_nobody_and_what_is_in_the_background_comes_last() {
-    let place = Place::new();
-    let runtime = open(&place);
+    let test_dir = TestDir::new();
+    let runtime = open(&test_dir);
     let ear = std::net::TcpListener::bind("127.0.0.1:0").expect("an ear");
     ear.set_nonblocking(true).expect("not waiting");
     let port = ear.local_addr().expect("its address").port().to_string();
-    let mut spec = place.spec("/usr/bin/redis-cli", &["-h", "127.0.0.1", "-p", &port, "PING"]);
+    let mut spec = test_dir.spec("/usr/bin/redis-cli", &["-h", "127.0.0.1", "-p", &port, "PING"]);
     runtime.ensure_running(&id("a"), &spec).await.expect("start");
     eventually("somebody calls", async || ear.accept().ok()).await;
     runtime.remove(&id("a")).await.expect("remove");
@@ -572,12 +581,12 @@ async fn what_is_offline_reaches_nobody_and_what_is_in_the_background_comes_last
     if rustix::process::geteuid().is_root() {
         spec.offline = true;
         runtime.ensure_running(&id("b"), &spec).await.expect("start");
-        eventually("it says why not", async || place.log().contains("Could not connect")).await;
+        eventually("it says why not", async || test_dir.log().contains("Could not connect")).await;
         assert!(ear.accept().is_err(), "it reached this host");
         runtime.remove(&id("b")).await.expect("remove");
     }
 
-    let mut spec = place.spec("/usr/bin/sleep", &["1000"]);
+    let mut spec = test_dir.spec("/usr/bin/sleep", &["1000"]);
     (spec.offline, spec.background) = (true, true);
     let seen = runtime.ensure_running(&id("c"), &spec).await.expect("start");
     let pid = seen.pid.expect("pid");
@@ -587,7 +596,7 @@ async fn what_is_offline_reaches_nobody_and_what_is_in_the_background_comes_last
     assert_eq!(of("oom_score_adj").trim(), "1000");
     runtime.stop(&id("c"), StopMode::Kill).await.expect("stop");
     let fresh = runtime
-        .ensure_running(&id("d"), &place.spec("/usr/bin/sleep", &["1000"]))
+        .ensure_running(&id("d"), &test_dir.spec("/usr/bin/sleep", &["1000"]))
         .await
         .expect("start");
     assert!(!fresh.is_offline, "only the child leaves our network, never we");

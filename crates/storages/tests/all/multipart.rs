@@ -25,11 +25,9 @@ fn large_source() -> Box<dyn SnapshotSource> {
     source_from([file("a", noise(41, 40 << 20))])
 }
 
-/// The child process that is killed. As an ordinary test, it does nothing.
-#[tokio::test(flavor = "multi_thread")]
-async fn uploads_until_it_is_killed() {
-    let Ok(task) = std::env::var(TASK_VARIABLE) else { return };
-    let (journal_dir, reference): (PathBuf, RepositoryRef) = serde_json::from_str(&task).unwrap();
+/// The work of the child process that is killed.
+async fn upload_until_killed(task: &str) {
+    let (journal_dir, reference): (PathBuf, RepositoryRef) = serde_json::from_str(task).unwrap();
     let storage = storages(&journal_dir).open(&reference, true).await.unwrap();
     storage.put(&label(), large_source(), &no_progress()).await.unwrap();
 }
@@ -37,7 +35,11 @@ async fn uploads_until_it_is_killed() {
 fn spawn_uploader(journal_dir: &Path, reference: &RepositoryRef) -> Child {
     let mut child = Command::new(std::env::current_exe().unwrap());
     child
-        .args(["multipart::uploads_until_it_is_killed", "--exact", "--nocapture"])
+        .args([
+            "multipart::the_next_process_takes_it_back_and_makes_the_backup",
+            "--exact",
+            "--nocapture",
+        ])
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null());
@@ -103,6 +105,10 @@ async fn kill_during_upload() -> Option<Fixture> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_next_process_takes_it_back_and_makes_the_backup() {
+    // `spawn_uploader` runs this test again, as the process that is killed.
+    if let Ok(task) = std::env::var(TASK_VARIABLE) {
+        return upload_until_killed(&task).await;
+    }
     let Some(fixture) = kill_during_upload().await else { return };
     let storage =
         storages(fixture.journal_dir.path()).open(&fixture.reference, true).await.unwrap();

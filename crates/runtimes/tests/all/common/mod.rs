@@ -10,18 +10,21 @@ use std::{
     time::Duration,
 };
 
-pub struct Place {
+pub struct TestDir {
     dir: tempfile::TempDir,
     pids: Vec<i32>,
 }
 
-impl Place {
+impl TestDir {
     pub fn new() -> Self {
-        let place = Place { dir: tempfile::tempdir().expect("a directory"), pids: vec![] };
+        let test_dir = TestDir { dir: tempfile::tempdir().expect("a directory"), pids: vec![] };
         // Engines of other users must get through to what is theirs in it.
-        std::fs::set_permissions(place.path(), std::os::unix::fs::PermissionsExt::from_mode(0o711))
-            .expect("mode");
-        place
+        std::fs::set_permissions(
+            test_dir.path(),
+            std::os::unix::fs::PermissionsExt::from_mode(0o711),
+        )
+        .expect("mode");
+        test_dir
     }
     pub fn path(&self) -> &Path {
         self.dir.path()
@@ -33,7 +36,7 @@ impl Place {
         saw(std::fs::read_to_string(self.path().join("out.log")).unwrap_or_default())
     }
     /// A process that no record names but that must not survive the test.
-    pub fn mind(&mut self, pid: i32) -> i32 {
+    pub fn kill_on_drop(&mut self, pid: i32) -> i32 {
         self.pids.push(pid);
         pid
     }
@@ -67,7 +70,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for TestDir {
     fn drop(&mut self) {
         let records = std::fs::read_dir(self.state()).into_iter().flatten().flatten();
         for record in records.filter_map(|e| {
