@@ -44,17 +44,15 @@ pub trait GatewayControl: Send + Sync {
     /// The status of every applied route, by cluster ID.
     async fn route_statuses(&self) -> Result<BTreeMap<String, RouteStatus>>;
 
-    /// Reports the cluster's client connections, even if it has no route. A gateway process too old
-    /// for this call answers `Malformed`; such a gateway cannot require TLS either.
+    /// Reports the cluster's client connections, even if it has no route.
     async fn connections(&self, cluster: &ClusterId) -> Result<ConnectionReport>;
 
     /// Replaces the gateway's table of tunnels to nodes on other hosts, and reports their problems.
     async fn set_tunnels(&self, tunnels: &TunnelConfig) -> Result<TunnelProblems>;
 
-    /// Whether an older version of Mainstay started the gateway. Fails if the gateway does not
-    /// answer.
-    async fn is_outdated(&self) -> Result<bool> {
-        Ok(false)
+    /// Fails if the gateway does not answer.
+    async fn ping(&self) -> Result<()> {
+        Ok(())
     }
 
     /// Reports whether the gateway is outdated, and which replaced gateways still hold connections.

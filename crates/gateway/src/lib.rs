@@ -71,12 +71,7 @@ use futures::future::BoxFuture;
 use mainstay_drivers::engine::Engine;
 use mainstay_model::{Result, Time};
 use routing::state_file::SavedRoutes;
-use std::{
-    fs::DirBuilder,
-    os::{fd::OwnedFd, unix::fs::DirBuilderExt},
-    path::PathBuf,
-    sync::Arc,
-};
+use std::{fs::DirBuilder, os::unix::fs::DirBuilderExt, path::PathBuf, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
 /// Descriptors kept free for listeners, threads, the control socket, the state file and the log.
@@ -104,20 +99,13 @@ pub struct Options {
 /// was replaced and its last connection has ended. Fails with a conflict if another gateway owns
 /// the socket. A port that is in use is only reported in the status.
 pub fn run(options: Options, shutdown: CancellationToken) -> BoxFuture<'static, Result<()>> {
-    Box::pin(start(options, vec![], shutdown))
+    Box::pin(start(options, shutdown))
 }
 
 /// Does the same as [`run`], but replaces the serving gateway. The old gateway keeps its
-/// connections, and keeps serving if this fails. One that is too old to hand over is stopped with
-/// its connections.
+/// connections, and keeps serving if this fails.
 pub fn replace(options: Options, shutdown: CancellationToken) -> BoxFuture<'static, Result<()>> {
     Box::pin(async move {
-        if Client::new(&options.socket).describe().await?.is_none() {
-            // This raises the limit of open files.
-            session_limit(options.max_sessions);
-            let sockets = hand_over::take_by_force(&options.socket).await?;
-            return start(options, sockets, shutdown).await;
-        }
         let (hub, certificates) = open(&options, SavedRoutes::empty(&options.state_file))?;
         let _threads = hub.network.threads.stop.clone().drop_guard();
         let (control, draining) = hand_over::take(&options.socket, &hub).await?;
@@ -130,15 +118,13 @@ pub fn replace(options: Options, shutdown: CancellationToken) -> BoxFuture<'stat
     })
 }
 
-/// Starts with the saved routes, without a hand-over. `sockets` are the listeners of a gateway that
-/// was ended by force.
-async fn start(options: Options, sockets: Vec<OwnedFd>, shutdown: CancellationToken) -> Result<()> {
+/// Starts with the saved routes, without a hand-over.
+async fn start(options: Options, shutdown: CancellationToken) -> Result<()> {
     let control = Control::bind(&options.socket).await?;
     control::draining::remove_stale_sockets(&options.socket);
     let (saved, routes) = SavedRoutes::load(&options.state_file)?;
     let (hub, certificates) = open(&options, saved)?;
     let _threads = hub.network.threads.stop.clone().drop_guard();
-    hub.network.listening.inherit(sockets);
     hub.restore(routes).await;
     tracing::info!("the gateway is running; its control socket is {}", options.socket.display());
     serve(hub, certificates, control, Draining::default(), shutdown).await

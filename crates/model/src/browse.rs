@@ -19,8 +19,7 @@ pub struct PageRequest {
     pub name: String,
     /// The `next_cursor` of the previous page. `None` for the first page.
     pub cursor: Option<String>,
-    /// The filter and sort order of the rows. Hosts with an older Mainstay ignore this field, which
-    /// `DataRows::check_selection` detects.
+    /// The filter and sort order of the rows.
     #[serde(default)]
     pub selection: RowSelection,
 }
@@ -79,18 +78,6 @@ pub struct DataRows {
     pub sortable: bool,
 }
 
-impl DataRows {
-    /// Returns an error if a filter or sort order was requested, and the host ignored it because it
-    /// runs an older Mainstay.
-    pub fn check_selection(&self, selection: &RowSelection) -> Result<()> {
-        if self.sortable || selection.is_empty() {
-            return Ok(());
-        }
-        let sentence = "the primary's host runs an older version of Mainstay, which cannot sort or filter rows; upgrade it first";
-        Err(Error::conflict(ErrorCode::HostOutdated, sentence))
-    }
-}
-
 /// How many characters of each value are shown, so that a page of the widest table fits into one
 /// message.
 pub fn max_value_chars(columns: usize) -> usize {
@@ -111,20 +98,4 @@ pub fn truncate_page<T>(found: &mut Vec<T>, offset: u64, size: usize) -> Option<
     let has_more = found.len() > size;
     found.truncate(size);
     has_more.then(|| offset.saturating_add(size as u64).to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rows_of_an_older_agent_do_not_pass_as_filtered() {
-        let page: DataRows =
-            serde_json::from_str(r#"{"columns": ["n"], "rows": [["1"]], "next_cursor": null}"#)
-                .unwrap();
-        assert!(page.check_selection(&RowSelection::default()).is_ok());
-        for (filter, sort) in [("n = 2", ""), ("", "n")] {
-            assert!(page.check_selection(&RowSelection::parse(filter, sort).unwrap()).is_err());
-        }
-    }
 }

@@ -135,12 +135,6 @@ impl DbUser {
         !self.keeps_grants && self.access == access
     }
 
-    /// Whether the user has other privileges than those of its access level. Hosts with an older
-    /// Mainstay would give it those of the level.
-    pub fn has_special_grants(&self) -> bool {
-        self.keeps_grants || self.binary_log
-    }
-
     /// Validates the user by the rules that apply to every engine of this category.
     pub fn validate(&self, category: EngineCategory) -> Result<()> {
         check_name("name", &self.name)?;
@@ -217,11 +211,6 @@ impl DbUser {
 
     pub fn has_expired(&self, now: Time) -> bool {
         self.expires_at.is_some_and(|at| at <= now)
-    }
-
-    /// Whether the user has a connection limit or a statement timeout.
-    pub fn has_limits(&self) -> bool {
-        self.connection_limit.is_some() || self.has_statement_timeout()
     }
 
     pub fn has_statement_timeout(&self) -> bool {
@@ -351,12 +340,6 @@ impl DbAccount {
         }
         let is_previous_login = self.logins().contains(&login);
         if is_previous_login { self.old_password.as_ref() } else { None }
-    }
-
-    /// Whether the account has limits, an old password or an alternate login, all of which hosts
-    /// with an older Mainstay would ignore.
-    pub fn has_options(&self) -> bool {
-        self.user.has_limits() || self.old_password.is_some() || self.second_login.is_some()
     }
 }
 

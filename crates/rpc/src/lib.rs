@@ -23,6 +23,8 @@ pub use verbs::Verb;
 /// The protocol version. It grows when hosts get verbs or behaviour that older hosts lack. See
 /// [`verbs::min_protocol`].
 pub const PROTOCOL_VERSION: u32 = 7;
+/// The protocol of version 0.4.0. Older hosts are refused.
+pub const OLDEST_PROTOCOL: u32 = 6;
 
 /// A connection to another host.
 pub trait PeerStream: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin {}

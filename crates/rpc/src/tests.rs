@@ -75,11 +75,3 @@ async fn calls_that_are_not_read_hold_no_other_up() {
         "a call waits for those that are not read"
     );
 }
-
-#[test]
-fn hosts_with_protocol_4_are_not_asked_for_plans_trends_or_index_advice() {
-    use crate::verbs::{GetIndexAdvice, GetQueryPlan, GetQueryTrend, Verb, min_protocol};
-    for verb in [GetIndexAdvice::NAME, GetQueryPlan::NAME, GetQueryTrend::NAME] {
-        assert_eq!(min_protocol(verb), 5, "{verb}");
-    }
-}

@@ -143,66 +143,16 @@ pub const READ_ONLY: &[&str] = &[
     VerifyBuild::NAME,
 ];
 
-/// The first [`crate::PROTOCOL_VERSION`] in which hosts support this verb. The first matching arm
-/// decides, so single verbs come before the arm for their whole module.
+/// The oldest [`crate::PROTOCOL_VERSION`] of the hosts that are sent this verb.
 pub fn min_protocol(verb: &str) -> u32 {
     match verb {
-        AllowRewind::NAME | RewindNode::NAME | StartRewound::NAME => 4,
-        // Earlier hosts know the verb, but would serve data on which the script has failed.
-        MaskStagedData::NAME => 5,
-        EndEvacuation::NAME | EvacuateNode::NAME | FindSoleCopies::NAME => 5,
-        ListParameters::NAME | PollReplica::NAME => 6,
-        FetchBundle::NAME | ResolveRecipes::NAME | StoreBundles::NAME => 6,
-        CheckStorageReach::NAME | DetachNodeLocally::NAME => 6,
-        FindVolatileData::NAME | ProbeBuild::NAME => 7,
-        StageRaisedRevision::NAME => 7,
-        TakeOverJobs::NAME => 5,
-        CreateExtensionInSchema::NAME | ShortenReplicaBackup::NAME => 6,
+        // Even a host that is too old for all else is asked for its version.
+        DescribeAgent::NAME => 1,
+        FindVolatileData::NAME | ProbeBuild::NAME | StageRaisedRevision::NAME => 7,
         FingerprintDatabase::NAME | UpdateExtensions::NAME => 7,
         // Earlier hosts know the verbs, but would repeat triggers' writes and accept any parent.
         CheckMissingRows::NAME | FindMissingRows::NAME => 7,
-        CommitMissingRows::NAME | EndMissingRows::NAME => 6,
-        ListImportedLogins::NAME
-        | OpenMigratedDatabase::NAME
-        | RemoveScratchServer::NAME
-        | TryDefinitions::NAME => 6,
-        ListObjects::NAME => 5,
-        GetIndexAdvice::NAME | GetQueryPlan::NAME | GetQueryTrend::NAME => 5,
-        CheckFeatureLevel::NAME | RaiseFeatureLevel::NAME => 5,
-        CheckColdBackup::NAME | CopyStoppedData::NAME | RemoveStoppedCopy::NAME => 5,
-        ComparePages::NAME | MarkVerified::NAME | ScanPages::NAME => 5,
-        CheckAssertions::NAME | CountDatabase::NAME | RebuildIndexes::NAME | VerifySource::NAME => {
-            2
-        }
-        RetainWal::NAME
-        | InstallEtcd::NAME
-        | ResumeWalArchiving::NAME
-        | SetFirstHostWatch::NAME
-        | SwitchOsUser::NAME => 2,
-        ListPrepared::NAME | GetReplicaPositions::NAME | CheckSettingsFit::NAME => 3,
-        CheckUserChange::NAME
-        | DisconnectUser::NAME
-        | ListConnections::NAME
-        | NameSecondLogin::NAME
-        | SetNodeCertificate::NAME => 4,
-        DescribeGateway::NAME | EndOldConnections::NAME | ReplaceGateway::NAME => 4,
-        ListExtensionsIn::NAME
-        | StagePartialRestore::NAME
-        | PrepareStop::NAME
-        | SetExtensionIn::NAME => 4,
-        verb if [builds::NAMES, inspect::NAMES, shards::NAMES, users::NAMES]
-            .iter()
-            .any(|names| names.contains(&verb)) =>
-        {
-            2
-        }
-        verb if claims::NAMES.contains(&verb) => 5,
-        CompareAhead::NAME | DiscardComparison::NAME => 5,
-        verb if clones::NAMES.contains(&verb) => 5,
-        verb if delta::NAMES.contains(&verb) => 4,
-        verb if disk::NAMES.contains(&verb) => 3,
-        verb if polling::NAMES.contains(&verb) => 4,
-        _ => 1,
+        _ => crate::OLDEST_PROTOCOL,
     }
 }
 

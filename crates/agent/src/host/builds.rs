@@ -406,13 +406,6 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Build> {
         let build = self.find_build(&verb.id)?;
-        if build.apt.is_some() && !verb.unpacks_debs {
-            let message = format!(
-                "{} needs a newer Mainstay on this host; upgrade the host first",
-                build.label()
-            );
-            return Err(Error::conflict(ErrorCode::HostOutdated, message));
-        }
         if verb.install {
             self.ensure_build(&verb.id, IfInstalled::Keep, &context.progress).await?;
             // Packages may have been lost since the install.

@@ -75,7 +75,6 @@ impl Agent {
         Ok(AgentDescription {
             version: self.config.version.clone(),
             protocol: mainstay_rpc::PROTOCOL_VERSION,
-            old_gateway: self.old_gateway_pid().await,
             host_name: rustix::system::uname().nodename().to_string_lossy().into_owned(),
             host: self.config.runtime.host_resources(&self.config.data_dir).await?,
             engines,

@@ -10,7 +10,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::engine::WireProtocol;
 use mainstay_model::{
-    ActionKind, ClusterId, Error, ErrorCode, NodeId, Result,
+    ActionKind, ClusterId, NodeId, Result,
     connection::ConnectionReport,
     extra_endpoint::ExtraRoute,
     fleet::{TunnelConfig, TunnelProblems},
@@ -75,14 +75,14 @@ impl GatewayControl for Gateway {
     async fn set_tunnels(&self, tunnels: &TunnelConfig) -> Result<TunnelProblems> {
         self.0.client.set_tunnels(tunnels).await
     }
-    async fn is_outdated(&self) -> Result<bool> {
-        self.0.client.is_outdated().await
+    async fn ping(&self) -> Result<()> {
+        self.0.client.ping().await
     }
     async fn gateway_state(&self) -> Result<GatewayState> {
         self.0.state().await
     }
     async fn end_old_connections(&self, cluster: &ClusterId, nodes: &[SocketAddr]) -> Result<()> {
-        self.0.end_old_connections(cluster, nodes).await
+        self.0.client.end_draining_of(cluster, nodes).await
     }
     async fn replace_gateway(&self) -> Result<()> {
         self.0.replace_now().await
@@ -130,7 +130,6 @@ impl Agent {
         let login_protocol = wire.read_login.map(|_| verb.engine.clone());
         // A route without a pooled port stops the cluster's pooler, once the route is applied.
         let unpooled_cluster = verb.route.pooled.is_none().then(|| verb.route.cluster.clone());
-        let first_node = verb.route.nodes.first().map(|node| node.listen.clone());
         let status = self
             .apply_route(ClusterRoute {
                 cancel_request_code,
@@ -142,14 +141,6 @@ impl Agent {
                 ..verb.route
             })
             .await?;
-        // An older gateway accepts the route, but ignores its endpoints for single nodes.
-        if first_node.is_some_and(|listen| !status.listens.contains(&listen)) {
-            let replace = ActionKind::ReplaceGateway.action();
-            let message = format!(
-                "the gateway is of an older version and has no endpoints for single nodes; run {replace}"
-            );
-            return Err(Error::conflict(ErrorCode::OldGateway, message).with_action(replace));
-        }
         if let Some(cluster) = unpooled_cluster {
             self.remove_pooler(&cluster).await?;
         }
@@ -191,18 +182,7 @@ impl Agent {
         verb: ListConnections,
         _: &CallContext,
     ) -> Result<ConnectionReport> {
-        let report = self.config.endpoint.connections(&verb.cluster).await;
-        // A gateway that does not know the request reports it as malformed.
-        if !report.as_ref().is_err_and(|e| e.code == ErrorCode::Malformed) {
-            return report;
-        }
-        let replace = ActionKind::ReplaceGateway.action();
-        let message = format!(
-            "the gateway was started by an older version of Mainstay, and can neither require TLS \
-             nor list connections; replace it with {replace}, which closes the open connections \
-             of clients"
-        );
-        Err(Error::conflict(ErrorCode::OldGateway, message).with_action(replace))
+        self.config.endpoint.connections(&verb.cluster).await
     }
 
     pub(crate) async fn describe_gateway(

@@ -6,19 +6,15 @@
 //! The gateway is the proxy between clients and nodes. A new gateway takes over the listening
 //! sockets, and the old one drains: it runs until its connections have ended.
 
-use crate::host::files::read_json;
 use mainstay_drivers::{
     runtime::{InstanceEvent, InstanceId, InstanceSpec, InstanceState, Runtime, Signal, StopMode},
     wait::Wait,
 };
 use mainstay_gateway::{Client, Description, ProgramId, serving_pid};
-use mainstay_model::{
-    ClusterId, Error, ErrorCode, Result, fleet::TunnelConfig, gateway::GatewayState,
-};
+use mainstay_model::{Error, ErrorCode, Result, gateway::GatewayState};
 use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
-    net::SocketAddr,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -42,8 +38,6 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(3600);
 /// The time limit of a replacement. It is longer than the new gateway's own limit.
 const REPLACE_TIMEOUT: Duration = Duration::from_secs(45);
 const REPLACE_POLL_INTERVAL: Duration = Duration::from_millis(50);
-const NO_HAND_OVER_REASON: &str =
-    "it cannot hand its connections over, so replacing it closes them";
 
 /// Whether the instance is a gateway. Several run while one drains: `gateway`, `gateway-2` and so
 /// on.
@@ -66,7 +60,8 @@ pub struct GatewayProcesses {
 
 impl GatewayProcesses {
     /// Starts a gateway if none serves. [`GatewayProcesses::supervise`] replaces an outdated one
-    /// later, so that Mainstay starts quickly.
+    /// later, so that Mainstay starts quickly. Fails if the gateway is too old to be replaced, as
+    /// it would ignore parts of routes, such as required TLS.
     pub async fn open(
         runtime: Arc<dyn Runtime>,
         program: PathBuf,
@@ -88,6 +83,11 @@ impl GatewayProcesses {
             // Earlier versions let the runtime restart the gateway. This call changes the runtime's
             // record, and does not touch the process.
             processes.runtime.ensure_running(&first, &processes.spec()).await?;
+            if let Ok(Err(e)) = timeout(CHECK_INTERVAL, processes.client.describe()).await
+                && e.code == ErrorCode::OldGateway
+            {
+                return Err(e);
+            }
         }
         processes.ensure_serving().await?;
         Ok(Arc::new(processes))
@@ -118,7 +118,8 @@ impl GatewayProcesses {
         let mut delay = FIRST_RETRY_DELAY;
         loop {
             sleep(CHECK_INTERVAL).await;
-            let can_be_replaced = matches!(self.client.describe().await, Ok(Some(serving)) if self.is_outdated(&serving));
+            let can_be_replaced =
+                matches!(self.client.describe().await, Ok(serving) if self.is_outdated(&serving));
             if can_be_replaced && let Err(e) = self.replace().await {
                 tracing::error!("the gateway is still that of another version: {e}");
                 sleep(delay).await;
@@ -127,15 +128,9 @@ impl GatewayProcesses {
         }
     }
 
-    /// Reports whether the gateway is outdated and why, and which gateways still drain. A gateway
-    /// that is too old to hand over gives no description.
+    /// Reports whether the gateway is outdated and why, and which gateways still drain.
     pub(crate) async fn state(&self) -> Result<GatewayState> {
-        let Some(serving) = self.client.describe().await? else {
-            return Ok(GatewayState {
-                outdated: Some(NO_HAND_OVER_REASON.into()),
-                draining: vec![],
-            });
-        };
+        let serving = self.client.describe().await?;
         let reason =
             self.failure.lock().clone().unwrap_or_else(|| "Mainstay is about to replace it".into());
         Ok(GatewayState {
@@ -148,37 +143,6 @@ impl GatewayProcesses {
     pub(crate) async fn replace_now(&self) -> Result<()> {
         self.replace().await?;
         self.client.end_draining().await
-    }
-
-    /// Closes the cluster's connections in gateways that drain. A gateway that is too old to hand
-    /// over is replaced instead, but only if that affects no other cluster.
-    pub(crate) async fn end_old_connections(
-        &self,
-        cluster: &ClusterId,
-        nodes: &[SocketAddr],
-    ) -> Result<()> {
-        if self.client.describe().await?.is_some() {
-            return self.client.end_draining_of(cluster, nodes).await;
-        }
-        if self.may_hold_connections_of_others(cluster).await? {
-            Ok(())
-        } else {
-            self.replace().await
-        }
-    }
-
-    /// Whether replacing the gateway could close connections of other clusters. A gateway that
-    /// cannot hand over does not report its tunnels either.
-    async fn may_hold_connections_of_others(&self, cluster: &ClusterId) -> Result<bool> {
-        let tunnels: TunnelConfig =
-            read_json(&self.data_dir.join("agent/tunnels.json"))?.unwrap_or_default();
-        let has_tunnels = !tunnels.outbound.is_empty() || !tunnels.inbound.is_empty();
-        let mut others = self.client.status().await?;
-        others.remove(cluster);
-        Ok(others.values().any(|status| {
-            has_tunnels
-                || status.read_write_sessions + status.read_only_sessions + status.waiting > 0
-        }))
     }
 
     /// Whether the gateway runs another program than both this process and the installed file. So a
@@ -217,11 +181,10 @@ impl GatewayProcesses {
         !self.client.ping().await.is_err_and(|e| e.code == ErrorCode::GatewayDown)
     }
 
-    /// Replaces the gateway, unless it is up to date. A gateway that cannot hand over loses its
-    /// connections.
+    /// Replaces the gateway, unless it is up to date.
     async fn replace(&self) -> Result<()> {
         let mut newest = self.newest.lock().await;
-        if self.client.describe().await?.is_some_and(|serving| !self.is_outdated(&serving)) {
+        if !self.is_outdated(&self.client.describe().await?) {
             return Ok(());
         }
         let id = unused_id(&self.running_gateways().await?);
@@ -242,7 +205,7 @@ impl GatewayProcesses {
         let mut wait = Wait::new(REPLACE_TIMEOUT, REPLACE_POLL_INTERVAL);
         while let Some(pid) = self.runtime.inspect(id).await?.pid {
             // The answer comes only after the hand-over, or from the former gateway.
-            if matches!(self.client.describe().await, Ok(Some(serving)) if serving.pid == pid) {
+            if matches!(self.client.describe().await, Ok(serving) if serving.pid == pid) {
                 tracing::info!("the gateway was replaced by process {pid}");
                 return Ok(());
             }

@@ -70,9 +70,7 @@ impl Agent {
 
     /// A host is healthy if its gateway answers and it is not cut off from the other hosts.
     async fn check_health(&self) -> Health {
-        // The two calls in this function serve as pings, so the content of their replies is
-        // ignored.
-        timeout(RESPONSE_TIMEOUT, self.config.endpoint.is_outdated())
+        timeout(RESPONSE_TIMEOUT, self.config.endpoint.ping())
             .await
             .ok()
             .and_then(Result::ok)

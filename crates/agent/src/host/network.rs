@@ -9,10 +9,10 @@ use crate::{
     },
     lead::state::Setup,
 };
-use mainstay_drivers::{proxy, runtime::InstanceId};
+use mainstay_drivers::proxy;
 use mainstay_gateway::{ExternalTls, Identity, Role};
 use mainstay_model::{
-    ActionKind, Error, ErrorCode, ErrorKind, HostId, Result,
+    Error, ErrorCode, HostId, Result,
     fleet::{OutboundTunnel, TunnelProblems},
     leader::EtcdLogin,
 };
@@ -26,7 +26,6 @@ use std::{collections::BTreeSet, net::SocketAddr, path::Path, sync::Arc, time::D
 pub const STANDBY_FILE: &str = "agent/standby.json";
 const EXTERNAL_ETCD_TIMEOUT: Duration = Duration::from_secs(3);
 const STORAGE_TIMEOUT: Duration = Duration::from_secs(10);
-const GATEWAY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reads this host's saved failover setup. A file that cannot be read counts as absent.
 fn read_setup(data_dir: &Path) -> Option<Setup> {
@@ -160,27 +159,8 @@ impl Agent {
             addresses.extend(self.extra_address(&peer.engine, &peer.node, peer.address));
             addresses
         });
-        let result = self
-            .config
-            .endpoint
-            .set_tunnels(&expanded.tunnels)
-            .await
-            .map(|problems| expanded.problems_by_node(problems));
-        // An older gateway refuses the request as malformed, or ignores a floating address.
-        let needs_newer_gateway = match &result {
-            Ok(_) => verb.tunnels.floating.is_some(),
-            Err(e) => e.kind == ErrorKind::Malformed,
-        };
-        if needs_newer_gateway && self.old_gateway_pid().await.is_some() {
-            let replace = ActionKind::ReplaceGateway.action();
-            let message = format!(
-                "the gateway was started by an older version of Mainstay and cannot connect hosts \
-                 or listen on a floating address; replace it with {replace}, which closes the \
-                 open connections of clients"
-            );
-            return Err(Error::conflict(ErrorCode::GatewayVersion, message).with_action(replace));
-        }
-        let problems = result?;
+        let problems = self.config.endpoint.set_tunnels(&expanded.tunnels).await?;
+        let problems = expanded.problems_by_node(problems);
         let remote_nodes: Vec<_> = verb
             .tunnels
             .outbound
@@ -202,16 +182,5 @@ impl Agent {
             self.refresh_firewall(cluster).await;
         }
         Ok(problems)
-    }
-
-    /// Returns the process ID of a gateway that an older version has started. Such a gateway is
-    /// replaced only on request, as clients are connected through it.
-    pub(crate) async fn old_gateway_pid(&self) -> Option<i32> {
-        let answer =
-            tokio::time::timeout(GATEWAY_TIMEOUT, self.config.endpoint.is_outdated()).await;
-        if !matches!(answer, Ok(Ok(true))) {
-            return None;
-        }
-        self.config.runtime.inspect(&InstanceId("gateway".into())).await.ok()?.pid
     }
 }

@@ -108,7 +108,6 @@ fn description() -> AgentDescription {
     AgentDescription {
         version: "0".into(),
         protocol: mainstay_rpc::PROTOCOL_VERSION,
-        old_gateway: None,
         host_name: "here".into(),
         host: HostResources {
             cpus: 1,

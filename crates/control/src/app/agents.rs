@@ -15,7 +15,8 @@ use mainstay_model::{
 };
 use mainstay_operations::Clock;
 use mainstay_rpc::{
-    AgentClient, ChunkStream, ErasedVerb, PendingReply, ProgressCallback, Verb, ignore_progress,
+    AgentClient, ChunkStream, ErasedVerb, OLDEST_PROTOCOL, PendingReply, ProgressCallback, Verb,
+    ignore_progress,
     verbs::{
         AgentDescription, FirstHostWatch, HostedNode,
         peers::{RepositoryRights, RepositoryTicket},
@@ -229,7 +230,7 @@ impl AgentRouter {
     /// check. A background task repeats that check every few seconds.
     pub(crate) fn client(&self, host: Option<&HostId>) -> Result<AgentClient> {
         let Some(id) = host else { return Ok(self.first.clone()) };
-        // A replaced control plane must not call other hosts: those of earlier versions would obey.
+        // A replaced control plane must not call other hosts, which may not know of its successor.
         self.leadership.require_active()?;
         let hosts = self.hosts.lock();
         let entry = hosts.get(id).ok_or_else(|| {
@@ -247,19 +248,16 @@ impl AgentRouter {
     /// An error if the host is known to speak an older protocol.
     pub(crate) fn require_protocol(&self, host: Option<&HostId>, protocol: u32) -> Result<()> {
         let hosts = self.hosts.lock();
-        match host
-            .and_then(|id| hosts.get(id))
-            .filter(|entry| entry.last_seen.protocol().is_some_and(|theirs| theirs < protocol))
-        {
-            Some(HostEntry { host, .. }) => {
-                let message = format!(
-                    "host {} runs an older version of Mainstay, which cannot do this; upgrade it first",
-                    host.name
-                );
-                Err(Error::conflict(ErrorCode::HostOutdated, message))
-            }
-            None => Ok(()),
-        }
+        let Some(entry) = host.and_then(|id| hosts.get(id)) else { return Ok(()) };
+        let Some(theirs) = entry.last_seen.protocol().filter(|theirs| *theirs < protocol) else {
+            return Ok(());
+        };
+        let name = &entry.host.name;
+        require_supported(name, theirs)?;
+        let message = format!(
+            "host {name} runs an older version of Mainstay, which cannot do this; upgrade it first"
+        );
+        Err(Error::conflict(ErrorCode::HostOutdated, message))
     }
 
     /// Returns a handle that sends requests to this host, whichever node they are about. `None` is
@@ -325,8 +323,7 @@ impl AgentRouter {
     fn stream_erased<'a>(&'a self, verb: &'a dyn ErasedVerb) -> BoxFuture<'a, Result<ChunkStream>> {
         Box::pin(async move {
             let host = self.host_of(verb.target_node()).await?;
-            let client = self.client(host.as_ref())?;
-            client.stream_erased(verb, None, Progress::default()).await
+            self.on(host.as_ref()).call_streaming(verb).await
         })
     }
 
@@ -401,14 +398,21 @@ impl<'a> HostAgent<'a> {
 
     /// Sends an RPC request whose reply is a stream of chunks to this host.
     pub async fn call_streaming(self, verb: &dyn ErasedVerb) -> Result<ChunkStream> {
+        self.agents.require_protocol(self.host, OLDEST_PROTOCOL)?;
         self.agents.client(self.host)?.stream_erased(verb, None, Progress::default()).await
     }
 }
 
-/// Whether a call has failed because the host is too old for the request. If the host's version is
-/// not known yet, the request is sent, and the host refuses it as `Malformed`.
-pub(crate) fn is_unsupported_verb(e: &Error) -> bool {
-    matches!(e.code, ErrorCode::HostOutdated | ErrorCode::Malformed)
+/// Fails if the host speaks a protocol that this version no longer works with.
+pub(crate) fn require_supported(host: &str, protocol: u32) -> Result<()> {
+    if protocol >= OLDEST_PROTOCOL {
+        return Ok(());
+    }
+    let message = format!(
+        "host {host} runs a version of Mainstay before 0.4.0, which this version cannot use; \
+         upgrade that host to 0.4.0 first"
+    );
+    Err(Error::conflict(ErrorCode::HostOutdated, message))
 }
 
 /// The error message for a host whose agent does not answer.

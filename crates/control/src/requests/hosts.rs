@@ -23,7 +23,7 @@ pub mod upgrade;
 
 use crate::{
     Actor, App,
-    app::agents::{HostNetwork, HostObservation},
+    app::agents::{HostNetwork, HostObservation, require_supported},
     requests::nodes,
     services::{
         clusters::topology::nodes_on,
@@ -162,7 +162,7 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
     let database_problem = "it cannot take over as a standby until it reaches Mainstay's database; if this lasts, its log says why";
     let status_reason = status_reason
         .or(lacks_database.then(|| database_problem.into()))
-        .or_else(|| version_mismatch_warning(observation.description.as_ref()?));
+        .or_else(|| version_mismatch_warning(&host, observation.description.as_ref()?));
     let gateway = if observation.health_error.is_none() {
         gateways::describe(app, &host).await.ok()
     } else {
@@ -189,7 +189,10 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
     })
 }
 
-fn version_mismatch_warning(description: &AgentDescription) -> Option<Message> {
+fn version_mismatch_warning(host: &Host, description: &AgentDescription) -> Option<Message> {
+    if let Err(refusal) = require_supported(&host.name, description.protocol) {
+        return Some(refusal.into());
+    }
     match description.protocol.cmp(&mainstay_rpc::PROTOCOL_VERSION) {
         Ordering::Less => {
             let upgrade = ActionKind::UpgradeHosts.action().with_args("--help");

@@ -8,7 +8,7 @@ use mainstay_model::{
     leader::LeaseGate,
     route::{ClusterRoute, MovedSessions, PasswordVerifiers, RouteStatus},
 };
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
@@ -44,8 +44,7 @@ impl Client {
         self.call(Call::Remove(cluster.clone())).await
     }
 
-    /// Applies the table of tunnels to other hosts. A gateway that is too old for this answers
-    /// `Malformed`.
+    /// Applies the table of tunnels to other hosts.
     pub async fn set_tunnels(&self, table: &TunnelConfig) -> Result<TunnelProblems> {
         self.call(Call::SetTunnels(table.clone())).await
     }
@@ -55,15 +54,13 @@ impl Client {
         self.call(Call::SetGates(node.clone(), gates.to_vec())).await
     }
 
-    /// Returns how many connections the gate of this address has closed since the last call. A
-    /// gateway that is too old for this answers `Malformed`.
+    /// Returns how many connections the gate of this address has closed since the last call.
     pub async fn take_closed_count(&self, address: SocketAddr) -> Result<u64> {
         self.call(Call::TakeClosedCount(address)).await
     }
 
-    /// Pauses the cluster's sessions. Its route must already hold new connections. A gateway that
-    /// is too old for this answers `Malformed`. The call waits at most `within_ms` for the sessions
-    /// to pause.
+    /// Pauses the cluster's sessions. Its route must already hold new connections. The call waits
+    /// at most `within_ms` for the sessions to pause.
     pub async fn pause_sessions(
         &self,
         cluster: &ClusterId,
@@ -79,8 +76,7 @@ impl Client {
         self.call(Call::MovedSessions(cluster.clone())).await
     }
 
-    /// Returns the cluster's open and logged connections. A gateway that is too old for this
-    /// answers `Malformed`, and also ignores that a route requires TLS.
+    /// Returns the cluster's open and logged connections.
     pub async fn connections(&self, cluster: &ClusterId) -> Result<ConnectionReport> {
         self.call(Call::Connections(cluster.clone())).await
     }
@@ -91,22 +87,24 @@ impl Client {
 
     /// Succeeds if the gateway answers.
     pub async fn ping(&self) -> Result<()> {
-        self.is_outdated().await.map(drop)
+        self.call::<IgnoredAny>(Call::Ping).await.map(drop)
     }
 
-    /// Whether the gateway is older than this client.
-    pub async fn is_outdated(&self) -> Result<bool> {
-        // The oldest gateways answer a ping without a revision.
-        let revision = self.call::<Option<u32>>(Call::Ping).await?;
-        Ok(revision.is_none_or(|revision| revision < protocol::REVISION))
-    }
-
-    /// Describes the gateway's process. Returns `None` if the gateway is too old for this call, and
-    /// therefore for a hand-over.
-    pub async fn describe(&self) -> Result<Option<Description>> {
+    /// Describes the gateway's process. Fails with `old_gateway` if the gateway is too old for this
+    /// call, and therefore for a hand-over.
+    pub async fn describe(&self) -> Result<Description> {
         match self.call(Call::Describe).await {
-            Err(e) if e.kind == ErrorKind::Malformed => Ok(None),
-            described => described.map(Some),
+            Err(e) if e.kind == ErrorKind::Malformed => {
+                let gateway = UnixStream::connect(&self.socket).await?.peer_cred()?;
+                let pid = gateway.pid().ok_or(e)?;
+                let message = format!(
+                    "a gateway of Mainstay 0.1.0 is still running, and this version cannot use \
+                     it; end it with `kill {pid}`, which closes the connections of clients, and \
+                     start Mainstay again"
+                );
+                Err(Error::conflict(ErrorCode::OldGateway, message))
+            }
+            described => described,
         }
     }
 

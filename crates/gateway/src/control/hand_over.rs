@@ -20,10 +20,9 @@ use crate::{
     transport::gates::GatesInForce,
 };
 use mainstay_model::{Error, ErrorCode, Result, fleet::TunnelConfig, route::ClusterRoute};
-use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use std::{
-    os::fd::{AsFd, OwnedFd},
+    os::fd::AsFd,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -33,8 +32,6 @@ use tokio::{io::BufReader, net::UnixStream, time::timeout};
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The serving gateway first saves its logs and waits for running calls.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a gateway that cannot hand over may take to exit.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of the serving gateway. These file descriptors are sent before it: the control socket,
 /// its lock, the sender's pidfd, the pidfd and the lifeline of each draining gateway, and then the
@@ -173,29 +170,6 @@ async fn accept_offer(path: &Path, hub: &Hub) -> Result<(Control, Draining)> {
     expect_step(&mut predecessor, Step::Go).await?;
     hub.network.gates.inherit(offer.gates).await;
     Ok((control, Draining::new(gateways)))
-}
-
-/// Ends a gateway that cannot hand over, with its connections. Returns its listening sockets if the
-/// kernel allows copying them, so that new connections wait and are not refused.
-pub(crate) async fn take_by_force(path: &Path) -> Result<Vec<OwnedFd>> {
-    let listener = UnixStream::connect(path).await?.peer_cred()?;
-    let pid =
-        listener.pid().ok_or_else(|| Error::internal("the serving gateway has no process ID"))?;
-    let predecessor = Process::open(pid)?;
-    let mut sockets = predecessor.copy_listeners().unwrap_or_else(|e| {
-        tracing::warn!("the sockets of process {pid} cannot be copied, so new connections are refused for a moment: {e}");
-        vec![]
-    });
-    // A copy of its control socket would keep callers waiting.
-    sockets.retain(|socket| {
-        rustix::net::sockopt::socket_domain(socket) != Ok(rustix::net::AddressFamily::UNIX)
-    });
-    tracing::warn!(
-        "the gateway of an earlier version (process {pid}) is ended with its connections"
-    );
-    predecessor.end(Signal::TERM, EXIT_TIMEOUT).await?;
-    predecessor.end(Signal::KILL, EXIT_TIMEOUT).await?;
-    Ok(sockets)
 }
 
 async fn expect_step(stream: &mut BufReader<UnixStream>, step: Step) -> Result<()> {

@@ -1,13 +1,9 @@
 //! Another gateway's process, and the program that a process runs.
 
-use procfs::process::FDTarget;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     io::Errno,
-    net::sockopt::socket_acceptconn,
-    process::{
-        Pid, PidfdFlags, PidfdGetfdFlags, Signal, pidfd_getfd, pidfd_open, pidfd_send_signal,
-    },
+    process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal},
 };
 use serde::{Deserialize, Serialize};
 use std::{io, os::fd::OwnedFd, os::unix::fs::MetadataExt, path::Path, time::Duration};
@@ -70,23 +66,5 @@ impl Process {
             sleep(POLL_INTERVAL).await;
         }
         Ok(())
-    }
-
-    /// Copies the process's listening sockets. This needs Linux 5.6 and the right to trace the
-    /// process.
-    pub(crate) fn copy_listeners(&self) -> io::Result<Vec<OwnedFd>> {
-        let files = procfs::process::Process::new(self.pid)
-            .and_then(|process| process.fd())
-            .map_err(io::Error::other)?;
-        let mut listeners = vec![];
-        for file in files.flatten().filter(|file| matches!(file.target, FDTarget::Socket(_))) {
-            match pidfd_getfd(&self.pidfd, file.fd, PidfdGetfdFlags::empty()) {
-                Ok(socket) if socket_acceptconn(&socket) == Ok(true) => listeners.push(socket),
-                // The process may have closed it meanwhile.
-                Ok(_) | Err(Errno::BADF) => {}
-                Err(e) => return Err(e.into()),
-            }
-        }
-        Ok(listeners)
     }
 }

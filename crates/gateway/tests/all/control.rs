@@ -2,10 +2,10 @@
 
 use crate::world::*;
 use mainstay_gateway::{Client, run};
-use mainstay_model::{ErrorKind, route::RouteTarget};
+use mainstay_model::{Error, ErrorKind, route::RouteTarget};
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     net::{TcpListener, UnixListener, UnixStream},
 };
 use tokio_util::sync::CancellationToken;
@@ -169,6 +169,25 @@ async fn nonsense_on_the_socket_is_answered_or_hung_up_on() {
     }
     world.client.ping().await.unwrap();
     assert!(Client::new(socket.with_extension("none")).ping().await.unwrap_err().is_transient());
+}
+
+#[tokio::test]
+async fn a_gateway_that_cannot_hand_over_is_refused_with_the_step_to_take() {
+    let world = World::new().await;
+    let socket = world.options(1).socket.with_extension("old");
+    let listener = UnixListener::bind(&socket).unwrap();
+    let old_gateway = async {
+        let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+        stream.read_line(&mut String::new()).await.unwrap();
+        let error = Error::malformed("unknown variant `describe`");
+        let reply = serde_json::json!({ "version": 1, "body": { "error": error } });
+        stream.write_all(format!("{reply}\n").as_bytes()).await.unwrap();
+    };
+    let client = Client::new(&socket);
+    let (described, ()) = tokio::join!(client.describe(), old_gateway);
+    let refusal = described.unwrap_err();
+    assert_eq!(refusal.code, "old_gateway");
+    assert!(refusal.message.contains(&format!("`kill {}`", std::process::id())), "{refusal}");
 }
 
 #[tokio::test]

@@ -62,7 +62,7 @@ async fn no_connection_is_refused_and_the_former_gateway_ends_with_its_last_one(
     assert!(!former.is_finished());
     drop(open);
     ends(former).await;
-    assert!(world.client.describe().await.unwrap().unwrap().draining.is_empty());
+    assert!(world.client.describe().await.unwrap().draining.is_empty());
     world.stop().await;
     world.start(100).await;
     assert_eq!(
@@ -178,7 +178,7 @@ async fn at_most_three_drain_and_they_end_with_the_serving_gateway() {
     let (oldest, mut open) = formers.remove(0);
     ends(oldest).await;
     assert!(is_cut(&mut open).await);
-    assert_eq!(world.client.describe().await.unwrap().unwrap().draining.len(), 3);
+    assert_eq!(world.client.describe().await.unwrap().draining.len(), 3);
     for (_, open) in &mut formers {
         assert!(echoes(open, "draining").await);
     }
@@ -204,5 +204,5 @@ async fn a_successor_that_hangs_or_dies_leaves_the_gateway_serving() {
         route.generation += 1;
         assert_eq!(world.client.set(&route).await.unwrap().generation, route.generation);
     }
-    assert!(world.client.describe().await.unwrap().unwrap().draining.is_empty());
+    assert!(world.client.describe().await.unwrap().draining.is_empty());
 }

@@ -96,8 +96,7 @@ impl World {
         self.stop = CancellationToken::new();
         let successor = tokio::spawn(replace(self.options(10_000), self.stop.clone()));
         let serves = async || {
-            saw(self.client.describe().await)
-                .is_ok_and(|said| said.is_some_and(|gateway| gateway.connections == 0))
+            saw(self.client.describe().await).is_ok_and(|gateway| gateway.connections == 0)
         };
         eventually("the new gateway serves", serves).await;
         self.task.replace(successor).unwrap()

@@ -178,11 +178,6 @@ pub struct AgentDescription {
     /// The agent's RPC protocol version.
     #[serde(default = "first_protocol")]
     pub protocol: u32,
-    /// The process ID of the host's gateway (client proxy), if an older version of Mainstay started
-    /// it and it speaks an older protocol. It is not replaced unasked, as clients are connected
-    /// through it.
-    #[serde(default)]
-    pub old_gateway: Option<i32>,
     /// The machine's host name, as `uname` reports it.
     pub host_name: String,
     /// The host's CPUs and memory, and the disk space of the agent's data directory.

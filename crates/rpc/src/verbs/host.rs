@@ -49,8 +49,7 @@ verbs! {
     ListExtensions { plan: NodePlan } -> Vec<Extension> where on plan.id;
     /// Creates the extension if `wanted`, and otherwise drops it.
     SetExtension { plan: NodePlan, name: String, wanted: bool } -> Done where on plan.id;
-    /// Lists the extensions of another database than the cluster's own. A verb of its own, as an
-    /// older host would ignore such a field of [`ListExtensions`].
+    /// Lists the extensions of another database than the cluster's own.
     ListExtensionsIn { plan: NodePlan, database: String } -> Vec<Extension> where on plan.id;
     /// Creates or drops an extension like [`SetExtension`], in another database than the cluster's
     /// own.
@@ -71,7 +70,6 @@ verbs! {
     /// Returns the highest fencing generation and the nodes in this agent's own records.
     GetAgentRecords as "LastActs" {} -> AgentRecords;
     /// Reports whether the host's clock is synchronized and its agent runs as a systemd service.
-    /// Older hosts refuse this verb.
     ExamineHost {} -> HostSetup;
 
     /// Fails unless this version of the engine or a data-compatible one is installed, or this host

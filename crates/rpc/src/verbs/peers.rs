@@ -30,7 +30,7 @@ verbs! {
     JoinBarrier as "Meet" { barrier: GroupBarrier, waits_for_transactions: bool } -> Done;
     /// Returns an engine build's catalogue entry to another host. With `install`, the first
     /// (control-plane) host first installs the build, so that it can send its packages.
-    /// Earlier hosts do not send `unpacks_debs`.
+    /// A first host of 0.4.0 requires `unpacks_debs`.
     ProvideBuild { id: String, install: bool, #[serde(default)] unpacks_debs: bool } -> Build;
     /// Streams the package of a build that has this checksum (chunks).
     SendPackage { sha256: String } -> Done;

@@ -10,7 +10,7 @@
 //! clients out of that one database, the cluster's status and endpoints are left alone.
 
 mod state;
-pub(crate) mod target;
+mod target;
 mod users;
 
 pub use state::State;
@@ -45,7 +45,7 @@ use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording,
 use mainstay_rpc::verbs::{
     AllowSourceWrites, CheckMigration, CleanSource, CompareSource, CopySource, CountDatabase,
     CutOverSource, DetachSource, DrainSource, DropDump, EmptyDatabase, FollowSource, GetSourceLag,
-    RemoveScratchServer, StopSourceWrites, TryDefinitions, VerifySource,
+    OpenMigratedDatabase, RemoveScratchServer, StopSourceWrites, TryDefinitions, VerifySource,
 };
 use mainstay_store as store;
 use serde::Serialize;
@@ -136,7 +136,6 @@ impl Operation for Migrate {
     async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         let topology = topology::load(&cx.app, &state.cluster).await?;
         let plan = topology.primary_plan()?;
-        target::require_options(&cx.app, &state.options, topology.primary()?).await?;
         if matches!(step, Effect::Follow | Effect::StopWrites | Effect::Copy | Effect::Compare) {
             target::require_same_primary(&cx.app, state).await?;
         }
@@ -226,7 +225,6 @@ impl Operation for Migrate {
     async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         let topology = topology::load(&cx.app, &state.cluster).await?;
         let plan = topology.primary_plan()?;
-        target::require_options(&cx.app, &state.options, topology.primary()?).await?;
         let options = state.options.clone();
         let before = state.before.clone();
         match step {
@@ -359,7 +357,7 @@ async fn open(cx: &StepContext<App>, state: &mut State, plan: NodePlan) -> Resul
         let options = state.options.clone();
         call_agent(cx, DetachSource { plan: plan.clone(), name, options }).await?;
     }
-    target::open_database(cx, state, plan).await?;
+    call_agent(cx, OpenMigratedDatabase { plan, options: state.options.clone() }).await?;
     if state.closes_cluster() {
         routes::route_by_role(cx, &state.cluster).await?;
     }

@@ -52,7 +52,7 @@ impl Operation for SetExtraEndpoint {
             (Effect::Apply, Some(port)) => {
                 // The route comes first, because it sets the firewall rules for the tunnels' ports.
                 apply(cx, &state.cluster, |cluster| cluster.setup.extra_port = Some(port)).await?;
-                gateways::confirm_listening(&cx.app, &state.cluster, port).await?;
+                gateways::confirm_listening(&cx.app, &state.cluster).await?;
                 tunnels::connect(&cx.app, &state.cluster).await
             }
             (Effect::Apply, None) => {

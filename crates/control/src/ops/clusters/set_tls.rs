@@ -3,7 +3,7 @@
 
 use crate::{
     App,
-    services::clusters::{gateways, routes, topology},
+    services::clusters::{routes, topology},
 };
 use mainstay_model::{ClusterId, Result, output};
 use mainstay_operations::{LockMode, Operation, StepContext, Tx, Wording, steps};
@@ -44,12 +44,7 @@ impl Operation for SetTls {
         cx: &StepContext<App>,
         state: &mut State,
     ) -> Result<()> {
-        apply(cx, &state.cluster, state.require_tls).await?;
-        if state.require_tls {
-            gateways::confirm_tls_required(&cx.app, &state.cluster).await
-        } else {
-            Ok(())
-        }
+        apply(cx, &state.cluster, state.require_tls).await
     }
 
     async fn db(

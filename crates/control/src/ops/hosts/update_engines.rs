@@ -9,10 +9,7 @@ use crate::{
 };
 use mainstay_model::{Error, ErrorCode, Result, build_search::BuildSearch, output};
 use mainstay_operations::{LockMode, Operation, StepContext, Tx, Wording, steps};
-use mainstay_rpc::{
-    Verb,
-    verbs::{RemoveBuild, SearchBuilds, min_protocol},
-};
+use mainstay_rpc::verbs::{RemoveBuild, SearchBuilds};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -123,17 +120,10 @@ async fn remove_old(cx: &StepContext<App>) -> Result<Vec<String>> {
     Ok(removed)
 }
 
-/// Removes a build from all hosts whose agent is new enough for that. The first host comes last, as
-/// the others get their builds from it.
+/// Removes a build from all hosts. The first host comes last, as the others get their builds from
+/// it.
 async fn remove_everywhere(cx: &StepContext<App>, id: &str) -> Result<()> {
-    let mut all_hosts = hosts::all(&cx.app).await?;
-    all_hosts.retain(|host| {
-        cx.app
-            .agent
-            .require_protocol(host.id_unless_first().as_ref(), min_protocol(RemoveBuild::NAME))
-            .is_ok()
-    });
-    for host in all_hosts.into_iter().rev() {
+    for host in hosts::all(&cx.app).await?.into_iter().rev() {
         call_agent_on(cx, host.id_unless_first().as_ref(), RemoveBuild { id: id.into() }).await?;
     }
     Ok(())

@@ -7,7 +7,7 @@
 
 use crate::{
     App,
-    app::{agents::is_unsupported_verb, call_agent},
+    app::call_agent,
     ops::nodes::{node_steps, shard_steps},
     plan::nodes::multi_primary,
     services::{
@@ -189,8 +189,7 @@ pub async fn may_stop(
 }
 
 /// If the engine's nodes vote, moves the node's data to the others while its removal can still be
-/// undone. `is_wanted = false` ends that evacuation, for the undo. An older agent that lacks the
-/// verbs moves the data only when the node leaves.
+/// undone. `is_wanted = false` ends that evacuation, for the undo.
 pub async fn evacuate(
     cx: &StepContext<App>,
     topology: &Topology,
@@ -201,12 +200,11 @@ pub async fn evacuate(
         return Ok(());
     }
     let plan = topology.plan_of(node)?;
-    let result = if is_wanted {
-        call_agent(cx, EvacuateNode { plan }).await
+    if is_wanted {
+        call_agent(cx, EvacuateNode { plan }).await.map(drop)
     } else {
-        call_agent(cx, EndEvacuation { plan }).await
-    };
-    result.map(drop).or_else(|e| if is_unsupported_verb(&e) { Ok(()) } else { Err(e) })
+        call_agent(cx, EndEvacuation { plan }).await.map(drop)
+    }
 }
 
 /// Moves the scheduled jobs of one of several primaries to a node that stays. A failure is only

@@ -363,15 +363,11 @@ async fn rewind(cx: &StepContext<App>, topology: &Topology, node: &Node) -> Resu
     {
         tracing::warn!("the primary allows rewinds until the next one has ended: {e}");
     }
-    match (rewound, refusal) {
-        (Ok(rebuild), Some(e)) if rebuild.method == RebuildMethod::Copy => {
+    match (rewound?, refusal) {
+        (rebuild, Some(e)) if rebuild.method == RebuildMethod::Copy => {
             Ok(RebuildResult::copy(&e.message, rebuild.kept_in))
         }
-        (Ok(_), _) => call_agent(cx, StartRewound { plan, aside }).await,
-        (Err(e), _) if e.code == ErrorCode::HostOutdated => {
-            Ok(RebuildResult::copy(&e.message, Some(aside)))
-        }
-        (Err(e), _) => Err(e),
+        _ => call_agent(cx, StartRewound { plan, aside }).await,
     }
 }
 

@@ -12,15 +12,8 @@ pub(super) async fn restore(
     restore: StageRestore,
     subset: RestoreSubset,
 ) -> Result<RestoredFiles> {
-    let restored =
-        match call_agent_on(cx, host, StagePartialRestore { restore: restore.clone(), subset })
-            .await
-        {
-            Err(e) if e.code == ErrorCode::HostOutdated => {
-                RestoredFiles::full("the host runs an older version of Mainstay")
-            }
-            restored => restored?,
-        };
+    let partial = StagePartialRestore { restore: restore.clone(), subset };
+    let restored = call_agent_on(cx, host, partial).await?;
     if let RestoredFiles::Full { reason } = &restored {
         tracing::info!(operation = %cx.operation, "restoring the whole backup: {reason}");
         call_agent_on(cx, host, restore).await.map_err(|e| match e.code {

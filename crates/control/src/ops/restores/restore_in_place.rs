@@ -29,7 +29,7 @@ use crate::{
     services::{
         backups::{self, cold, histories::Replacement, replays, wal_catalogue},
         clusters::{
-            masking, preconditions,
+            preconditions,
             routes::{self, RoutingMode},
             topology::{self, Topology},
         },
@@ -481,8 +481,6 @@ pub(super) async fn restore(
 ) -> Result<()> {
     let plan = restored_plan(state, topology, &state.node)?;
     let backup = backups::get(&cx.app, &state.backup).await?;
-    masking::require_masking_support_for(&cx.app, topology, &backup.cluster)?;
-    cold::require_host_for(&cx.app, topology, &backup)?;
     let (repository, snapshot) = backups::good_copy(&cx.app, &backup, Some(&state.storage)).await?;
     let replay = wal_catalogue::resolve_replay(&cx.app, &backup, state.until).await?;
     state.emptied = cold::data_loss_warning(&cx.app, &backup).await?;

@@ -353,8 +353,6 @@ pub(crate) async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<
         return Ok(());
     }
     let backup = backups::get(&cx.app, &state.backup).await?;
-    masking::require_masking_support_for(&cx.app, &topology, &backup.cluster)?;
-    cold::require_host_for(&cx.app, &topology, &backup)?;
     let (repository, snapshot) = backups::good_copy(&cx.app, &backup, Some(&state.storage)).await?;
     let replay = wal_catalogue::resolve_replay(&cx.app, &backup, state.until).await?;
     state.emptied = cold::data_loss_warning(&cx.app, &backup).await?;

@@ -16,10 +16,7 @@ use crate::{
             load_serving_topology, require_managed, slots,
             topology::{self, Topology},
         },
-        hosts::{
-            engines,
-            placement::{IMPORT_OPTIONS_PROTOCOL, USER_EXPIRY_PROTOCOL, USER_OPTIONS_PROTOCOL},
-        },
+        hosts::{engines, placement::USER_EXPIRY_PROTOCOL},
     },
 };
 use mainstay_model::{
@@ -27,13 +24,11 @@ use mainstay_model::{
     cluster::Cluster,
     credentials::Accounts,
     db_user::{Database, DbAccount, DbUser, MAX_USERS, ReplicationSlot, check_name, check_overlap},
-    engine::EngineEntry,
     error::{closest_name, sanitize},
-    node::Node,
 };
 use mainstay_rpc::verbs::{
-    CheckDatabase, CheckUser, CheckUserChange, CheckUserRemoval, DescribeAgent,
-    DropReplicationSlot, ListDatabases, NameSecondLogin,
+    CheckDatabase, CheckUser, CheckUserChange, CheckUserRemoval, DropReplicationSlot,
+    ListDatabases, NameSecondLogin,
 };
 
 pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<DbUser>> {
@@ -87,56 +82,7 @@ pub(crate) fn find<'a>(
 async fn load_if_all_hosts_answer(app: &App, cluster: &Cluster) -> Result<Topology> {
     let topology = load_serving_topology(app, cluster).await?;
     crate::services::clusters::preconditions::require_hosts(app, topology.primary_first()).await?;
-    for node in topology.primary_first() {
-        app.agent.require_protocol(
-            node.host.as_ref(),
-            mainstay_rpc::verbs::min_protocol(<CheckUser as mainstay_rpc::Verb>::NAME),
-        )?;
-        if cluster.is_multi_primary() {
-            require_users_on_host(app, cluster, node).await?;
-        }
-    }
     Ok(topology)
-}
-
-/// Fails if the node's host is too old to manage users of this engine. An older host knows the
-/// verbs for users, but not for engines whose nodes vote. It would fail both the change and its
-/// undo.
-async fn require_users_on_host(app: &App, cluster: &Cluster, node: &Node) -> Result<()> {
-    let Some(host) = &node.host else { return Ok(()) };
-    let has_users = |engine: &EngineEntry| {
-        engine.name == cluster.engine && engine.capabilities.iter().any(|name| name == "users")
-    };
-    if !app.first_host_description().await?.engines.iter().any(has_users) {
-        // The agent refuses an engine without users by itself.
-        return Ok(());
-    }
-    let description = app.agent.on(Some(host)).call(&DescribeAgent {}).await?;
-    if description.engines.iter().any(has_users) {
-        return Ok(());
-    }
-    let sentence = format!(
-        "the host of node {} runs an older version of Mainstay, which has no further users for \
-         {}; upgrade it first",
-        node.name, cluster.engine
-    );
-    Err(Error::conflict(ErrorCode::HostOutdated, sentence))
-}
-
-/// Fails if a host is so old that it would ignore a user's limits, old password or second login.
-fn require_user_options(app: &App, topology: &Topology) -> Result<()> {
-    topology
-        .nodes
-        .iter()
-        .try_for_each(|node| app.agent.require_protocol(node.host.as_ref(), USER_OPTIONS_PROTOCOL))
-}
-
-/// Fails if a host is so old that it would give the user only the privileges of its access level.
-fn require_special_grants(app: &App, topology: &Topology, user: &DbUser) -> Result<()> {
-    let mut nodes = topology.nodes.iter().filter(|_| user.has_special_grants());
-    nodes.try_for_each(|node| {
-        app.agent.require_protocol(node.host.as_ref(), IMPORT_OPTIONS_PROTOCOL)
-    })
 }
 
 /// Fails if the user expires, and a host is so old that it would ignore that.
@@ -180,10 +126,6 @@ pub async fn plan_create(app: &App, cluster: &Cluster, user: DbUser) -> Result<s
             format!("a cluster can have at most {MAX_USERS} users; delete one first"),
         ));
     }
-    if user.has_limits() {
-        require_user_options(app, &topology)?;
-    }
-    require_special_grants(app, &topology, &user)?;
     require_expiry(app, &topology, &user)?;
     app.agent.call(&CheckUser { plan: topology.primary_plan()?, user: user.clone() }).await?;
     with_replication_settings(
@@ -219,13 +161,10 @@ pub async fn plan_set(
     change: impl FnOnce(DbUser) -> DbUser,
 ) -> Result<(set_db_user::State, Vec<String>)> {
     let topology = load_if_all_hosts_answer(app, cluster).await?;
-    require_user_options(app, &topology)?;
     let before = find(cluster, &topology.accounts, name)?.user.clone();
     let after = change(before.clone());
     after
         .validate(engines::get(app, &cluster.engine).await?.category.known().unwrap_or_default())?;
-    require_special_grants(app, &topology, &before)?;
-    require_special_grants(app, &topology, &after)?;
     require_expiry(app, &topology, &after)?;
     let stays_disabled = after.disabled && after.expires_at != before.expires_at;
     let replaces_grants = before.keeps_grants && !after.keeps_grants;
@@ -258,7 +197,6 @@ pub async fn plan_overlap(
 ) -> Result<set_db_user::State> {
     check_overlap(seconds)?;
     let topology = load_if_all_hosts_answer(app, cluster).await?;
-    require_user_options(app, &topology)?;
     let user = find(cluster, &topology.accounts, name)?.user.clone();
     set_db_user::check_no_overlap(&user)?;
     let second_login = app
@@ -281,10 +219,6 @@ pub async fn plan_change(
 ) -> Result<(set_db_user::State, Vec<String>)> {
     let topology = load_if_all_hosts_answer(app, cluster).await?;
     let account = find(cluster, &topology.accounts, name)?;
-    if account.has_options() {
-        require_user_options(app, &topology)?;
-    }
-    require_special_grants(app, &topology, &account.user)?;
     let user = account.user.clone();
     let notes = match change {
         Change::Rotate if account.old_password.is_some() => {

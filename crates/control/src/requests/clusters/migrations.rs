@@ -6,7 +6,7 @@ mod trial;
 use crate::{
     Actor, App,
     ops::{
-        clusters::migrate::{Migrate, PASSWORD, STOP, State, WAIT, cutover_key, target},
+        clusters::migrate::{Migrate, PASSWORD, STOP, State, WAIT, cutover_key},
         submit,
     },
     plan::clusters::{migration, migration_source},
@@ -161,11 +161,6 @@ async fn check_without_trial(
     checks.extend(migration::apply_source_trust(survey.checks, request.trusts_source));
     checks.extend(warnings.unwrap_or_default());
     let profile = engine.migration.unwrap_or_default();
-    // An older host does not say whether the engine has a trial. Those with roles have one.
-    if found.has_trial.is_none() && profile.supports_roles {
-        let reason = "the primary's host runs an older version of Mainstay";
-        checks.push(MigrationCheck::not_tried(reason, "upgrade that host, and check again"));
-    }
     let method = source
         .as_ref()
         .map(|_| migration::choose_method(request.method, survey.supports_live, &mut checks));
@@ -208,8 +203,7 @@ async fn check_without_trial(
     })
 }
 
-/// Fails unless the engine and all hosts of the cluster support the options, and a further database
-/// can have the chosen name.
+/// Fails unless the engine supports the options, and a further database can have the chosen name.
 async fn validate_options(
     app: &App,
     topology: &Topology,
@@ -218,9 +212,6 @@ async fn validate_options(
 ) -> Result<()> {
     let profile = engine.migration.clone().unwrap_or_default();
     migration::require_supported(&profile, options.with_roles, options.database.as_deref())?;
-    for node in &topology.nodes {
-        target::require_options(app, options, node).await?;
-    }
     let Some(name) = &options.database else { return Ok(()) };
     check_name("into", name)?;
     if options.database == topology.accounts.user.database {

@@ -138,9 +138,8 @@ pub async fn normalize(app: &App, release: (&str, &str), settings: &Settings) ->
     plan::clusters::settings::normalize(&catalogue, settings)
 }
 
-/// Fails if a host would ignore these settings, or the one with the least memory does not have the
-/// resources for them. `all` are the settings after the change, and `changed` those among them that
-/// the change sets.
+/// Fails if the host with the least memory does not have the resources for these settings. `all`
+/// are the settings after the change, and `changed` those among them that the change sets.
 pub async fn validate_on_hosts(
     app: &App,
     (engine, version): (&str, &str),
@@ -148,8 +147,6 @@ pub async fn validate_on_hosts(
     all: &Settings,
     changed: &Settings,
 ) -> Result<()> {
-    let protocol = engines::protocol_for_settings(app, (engine, version), changed).await?;
-    hosts.iter().try_for_each(|host| app.agent.require_protocol(host.as_ref(), protocol))?;
     let changed = changed.keys().cloned().collect();
     let verb = CheckSettings {
         engine: engine.into(),

@@ -20,10 +20,7 @@ use mainstay_model::{
     fleet::Host,
 };
 use mainstay_operations::{LockMode, Operation};
-use mainstay_rpc::{
-    Verb,
-    verbs::{ImportUpload, ListBuilds, ListMissingBuilds, StoreUpload, VerifyBuild, min_protocol},
-};
+use mainstay_rpc::verbs::{ImportUpload, ListBuilds, ListMissingBuilds, StoreUpload, VerifyBuild};
 
 /// How many users of a build an error names.
 const MAX_NAMED_USERS: usize = 3;
@@ -38,15 +35,10 @@ pub struct BuildPlacement {
     pub stored_in: Vec<String>,
 }
 
-/// Lists the builds by name, and newest first. Hosts of a version without builds have none.
+/// Lists the builds by name, and newest first.
 pub async fn list(app: &App) -> Result<Vec<BuildPlacement>> {
-    let mut askable_hosts = hosts::all(app).await?;
-    askable_hosts.retain(|host| {
-        app.agent
-            .require_protocol(host.id_unless_first().as_ref(), min_protocol(ListBuilds::NAME))
-            .is_ok()
-    });
-    let lists = join_all(askable_hosts.iter().map(|host| async {
+    let all_hosts = hosts::all(app).await?;
+    let lists = join_all(all_hosts.iter().map(|host| async {
         app.agent.on(host.id_unless_first().as_ref()).call(&ListBuilds {}).await
     }))
     .await;
@@ -67,13 +59,13 @@ pub async fn list(app: &App) -> Result<Vec<BuildPlacement>> {
         let has = |list: &Vec<EngineBuild>| {
             list.iter().any(|found| found.id == build.id && found.installed)
         };
-        let hosts = askable_hosts
+        let hosts = all_hosts
             .iter()
             .zip(&lists)
             .filter(|(_, list)| list.as_ref().is_ok_and(has))
             .map(|(host, _)| host.clone())
             .collect();
-        let unknown = askable_hosts
+        let unknown = all_hosts
             .iter()
             .zip(&lists)
             .filter_map(|(host, list)| Some((host.clone(), list.as_ref().err()?.message.clone())))
@@ -125,8 +117,6 @@ pub async fn plan_install(app: &App, specs: &[String], host_names: &[String]) ->
     let mut install = Install { builds: vec![], hosts: vec![] };
     for name in host_names {
         let host = requests::hosts::resolve(app, name).await?;
-        app.agent
-            .require_protocol(host.id_unless_first().as_ref(), min_protocol(ListBuilds::NAME))?;
         app.agent.client(host.id_unless_first().as_ref())?;
         install.hosts.extend(
             host.id_unless_first()

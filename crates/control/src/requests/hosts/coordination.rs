@@ -10,9 +10,6 @@ use mainstay_model::{
     leader::{CoordinationConfig, DEFAULT_LEASE_MS, MAX_LEASE_MS},
 };
 
-/// Hosts of an earlier protocol always go by the default lease.
-const MIN_PROTOCOL_FOR_LEASE: u32 = 2;
-
 pub struct CoordinationView {
     /// Whether a member of etcd answers, and no rebuild is under way.
     pub is_available: bool,
@@ -147,32 +144,11 @@ pub async fn set_lease(app: &App, seconds: f64) -> Result<()> {
         return Ok(());
     }
     require_all_hosts(app)?;
-    for entry in app.agent.joined_hosts() {
-        hosts::check_health(app, &entry).await;
-        app.agent.require_protocol(Some(&entry.host.id), MIN_PROTOCOL_FOR_LEASE)?;
-    }
     let set = |stored: &mut leaders::StoredFailover| {
         stored.next_lease_ms = Some(lease_ms);
         stored.is_rebuilding |= stored.coordination.has_etcd();
     };
     leaders::change(app, set).await
-}
-
-/// Fails if a host of this protocol would take over before the primary's lease has ended.
-pub(crate) async fn require_lease_support(app: &App, protocol: u32) -> Result<()> {
-    let stored = leaders::load_state(app).await?;
-    if protocol < MIN_PROTOCOL_FOR_LEASE
-        && [stored.next_lease_ms, stored.coordination.lease_ms]
-            .iter()
-            .flatten()
-            .any(|ms| *ms != DEFAULT_LEASE_MS)
-    {
-        return Err(Error::conflict(
-            ErrorCode::HostOutdated,
-            "this version of Mainstay is too old for the lease of the other hosts; upgrade it first",
-        ));
-    }
-    Ok(())
 }
 
 /// Fails if one of the joined hosts cannot be called.

@@ -5,6 +5,7 @@
 
 use crate::{
     Actor, App,
+    app::agents,
     services::{
         hosts::{
             self,
@@ -63,7 +64,7 @@ pub(super) fn require_unused_name(all: &[Host], name: &str, own: Option<&HostId>
 
 /// Adds the machine as a host. A refused request does not use the token up.
 pub async fn join(app: &App, request: JoinInstallation, from: IpAddr) -> Result<JoinedHost> {
-    crate::requests::hosts::coordination::require_lease_support(app, request.protocol).await?;
+    agents::require_supported(&request.name, request.protocol)?;
     let first = hosts::first(app).await?;
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let mut tx = app.store.begin_write().await?;

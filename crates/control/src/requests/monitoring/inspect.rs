@@ -20,7 +20,7 @@ use mainstay_rpc::{
     ChunkStream, Verb,
     verbs::{
         BrowseItems, BrowseRows, DownloadLogs, EndSession, FoundQueries, GetNodeLogs, ListLargest,
-        ListPrepared, ListSessions, ListTopQueries, SearchLogs, min_protocol,
+        ListPrepared, ListSessions, ListTopQueries, SearchLogs,
     },
 };
 
@@ -208,14 +208,10 @@ pub async fn browse_items(app: &App, cluster: &Cluster, request: PageRequest) ->
 }
 
 pub async fn browse_rows(app: &App, cluster: &Cluster, request: PageRequest) -> Result<DataRows> {
-    let verb = BrowseRows { plan: primary_plan(app, cluster).await?, request };
-    let page = app.agent.call(&verb).await?;
-    page.check_selection(&verb.request.selection)?;
-    Ok(page)
+    app.agent.call(&BrowseRows { plan: primary_plan(app, cluster).await?, request }).await
 }
 
-/// Fails if queries and values are to be hidden in a log whose format Mainstay does not know. It is
-/// decided here, as an older agent returns such a log unchanged.
+/// Fails if queries and values are to be hidden in a log whose format Mainstay does not know.
 async fn require_filterable_log(app: &App, cluster: &Cluster, filter: &LogFilter) -> Result<()> {
     if !filter.hides_queries
         || (!cluster.setup.attached && app.engine_supports(&cluster.engine, "log_filters").await?)
@@ -246,14 +242,11 @@ pub async fn logs(
     require_filterable_log(app, cluster, &filter).await?;
     let topology = topology::load(app, &cluster.id).await?;
     let node = nodes::find(&topology, node)?;
-    // An old host and an attached cluster are asked only for the last lines, if the request has no
-    // filter and no cursor.
+    // An attached cluster is asked only for the last lines, if the request has no filter and no
+    // cursor.
     let is_plain = cursor.is_none()
         && filter == LogFilter { hides_queries: filter.hides_queries, ..LogFilter::default() };
-    let is_old_host =
-        app.agent.require_protocol(node.host.as_ref(), min_protocol(SearchLogs::NAME)).is_err()
-            && !filter.hides_queries;
-    if is_plain && (is_old_host || cluster.setup.attached) {
+    if is_plain && cluster.setup.attached {
         let lines = app.agent.call(&GetNodeLogs { node: node.id.clone(), lines: limit }).await?;
         let entries: Vec<_> =
             lines.into_iter().map(|text| LogEntry { text, ..LogEntry::default() }).collect();

@@ -9,10 +9,7 @@ use mainstay_model::{
     query_analysis::{ExplainRequest, IndexAdvice, MAX_STATEMENT_CHARS, NodeTrend, QueryPlan},
     workload::QueryStats,
 };
-use mainstay_rpc::{
-    Verb,
-    verbs::{GetIndexAdvice, GetQueryPlan, GetQueryTrend, min_protocol},
-};
+use mainstay_rpc::verbs::{GetIndexAdvice, GetQueryPlan, GetQueryTrend};
 
 /// For how many days the hosts keep top queries.
 const HISTORY_DAYS: i64 = 7;
@@ -58,7 +55,6 @@ pub async fn explain(
     require_support(app, cluster).await?;
     let topology = clusters::load_serving_topology(app, cluster).await?;
     let primary = topology.primary()?;
-    app.agent.require_protocol(primary.host.as_ref(), min_protocol(GetQueryPlan::NAME))?;
     let now = app.now();
     let (query, ..) = trend(app, cluster, id, (now.plus_days(-HISTORY_DAYS), now), false).await?;
     let request = ExplainRequest {

@@ -234,9 +234,7 @@ async fn plan_in_place(
     services::clusters::require_managed(&target)?;
     services::clusters::require_accepts_backup_of(app, &target, &backup.cluster).await?;
     let topology = topology::load(app, &target.id).await?;
-    services::clusters::masking::require_masking_support_for(app, &topology, &backup.cluster)?;
     preconditions::require_hosts(app, topology.primary_first()).await?;
-    services::backups::cold::require_host_for(app, &topology, backup)?;
     let upgrade =
         if request.follow_version { newer_release(app, &topology, backup).await? } else { None };
     if upgrade.is_none() {

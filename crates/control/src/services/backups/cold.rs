@@ -1,5 +1,5 @@
 //! Cold backups, which read all nodes of a cluster as they were while they were stopped: whether
-//! one can be made or restored, and how long the stop takes.
+//! one can be made, and how long the stop takes.
 
 use crate::{
     App,
@@ -13,10 +13,7 @@ use mainstay_model::{
     ActionKind, ClusterId, Error, ErrorCode, HostId, Result, Time, amount::approximate_size,
     backup::Backup, cluster::Cluster, node::Node,
 };
-use mainstay_rpc::{
-    Verb,
-    verbs::{CheckColdBackup, ColdSources, ShardSource, min_protocol},
-};
+use mainstay_rpc::verbs::{CheckColdBackup, ColdSources, ShardSource};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 
@@ -106,22 +103,6 @@ pub async fn expected_stop(app: &App, cluster: &ClusterId) -> Result<ExpectedSto
         approximate_size(bytes)
     );
     Ok(ExpectedStop { seconds, sentence })
-}
-
-/// Fails if the host that gets the data is too old for a cold backup. It would find no checksums
-/// where it expects them, and report the backup as damaged.
-pub(crate) fn require_host_for(app: &App, topology: &Topology, backup: &Backup) -> Result<()> {
-    if !backup.metadata.as_ref().is_some_and(|metadata| metadata.has_node_directories) {
-        return Ok(());
-    }
-    let host = topology.primary()?.host.as_ref();
-    let entry = host.and_then(|id| app.agent.joined_host(id));
-    if let Some(without_version) = entry.filter(|entry| entry.last_seen.protocol().is_none()) {
-        let sentence =
-            format!("host {} has not reported its version yet", without_version.host.name);
-        return Err(Error::unavailable(ErrorCode::AgentUnreachable, sentence));
-    }
-    app.agent.require_protocol(host, min_protocol(CheckColdBackup::NAME))
 }
 
 /// Returns a warning about the tables or queues that are empty after a restore of the backup.

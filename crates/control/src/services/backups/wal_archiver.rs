@@ -195,10 +195,7 @@ async fn resume(app: &App, topology: &Topology, chain: &WalChain) -> Result<Opti
         chain: chain.id.clone(),
         after: WalArchiveEnd { position, last: last.last.clone() },
     };
-    match app.agent.call(&verb).await {
-        Err(e) if e.code == ErrorCode::HostOutdated => Ok(Some(e.message)),
-        answer => answer,
-    }
+    app.agent.call(&verb).await
 }
 
 /// Makes the primary's host collect WAL in the spool and delete what all storages have. Returns the

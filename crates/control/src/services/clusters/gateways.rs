@@ -86,30 +86,8 @@ pub async fn tls_warnings(app: &App, cluster: &Cluster) -> Result<Vec<Message>> 
     Ok(gaps)
 }
 
-/// Fails if a reachable host still accepts plain text for the cluster. Call it after the route was
-/// set: an agent or a gateway of an older version accepts the route, but ignores `require_tls`.
-pub async fn confirm_tls_required(app: &App, cluster: &ClusterId) -> Result<()> {
-    for (host, reply) in call_all_hosts(app, &ListRouteStatuses {}).await? {
-        match reply {
-            Ok(statuses)
-                if statuses.get(cluster.as_str()).is_some_and(|status| !status.require_tls) =>
-            {
-                let show = ActionKind::ShowHost.target(&host);
-                let message = format!(
-                    "host {host} runs an older version that cannot require TLS; see {show}"
-                );
-                return Err(Error::conflict(ErrorCode::OldGateway, message).with_action(show));
-            }
-            Err(e) if e.code != ErrorCode::AgentUnreachable => return Err(e),
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
-/// An error unless every host that answers listens at this port for the cluster. An agent or a
-/// gateway of an older version takes the route and ignores its extra endpoint.
-pub async fn confirm_listening(app: &App, cluster: &ClusterId, port: u16) -> Result<()> {
+/// Fails if a host that answers cannot open one of the cluster's endpoints.
+pub async fn confirm_listening(app: &App, cluster: &ClusterId) -> Result<()> {
     for (host, reply) in call_all_hosts(app, &ListRouteStatuses {}).await? {
         let status = match reply {
             Ok(mut statuses) => statuses.remove(cluster.as_str()).unwrap_or_default(),
@@ -119,14 +97,6 @@ pub async fn confirm_listening(app: &App, cluster: &ClusterId, port: u16) -> Res
         if let Some(problem) = status.problem {
             let message = format!("clients cannot reach this cluster on host {host}: {problem}");
             return Err(Error::conflict(ErrorCode::EndpointUnavailable, message));
-        }
-        if status.listens.iter().all(|listen| listen.port != port) {
-            let show = ActionKind::ShowHost.target(&host);
-            let message = format!(
-                "host {host} or its gateway is of an older version, which has no extra \
-                 endpoints; see {show}"
-            );
-            return Err(Error::conflict(ErrorCode::OldGateway, message).with_action(show));
         }
     }
     Ok(())

@@ -1,16 +1,12 @@
-//! Decides whose data a masked copy takes, and which hosts can mask it.
+//! Decides whose data a masked copy takes.
 //!
 //! A *masked copy* is a cluster with the data of another one, in which a script has replaced
 //! sensitive values.
 
-use crate::{App, services::clusters::topology::Topology};
+use crate::App;
 use mainstay_model::{
-    ClusterId, Error, HostId, OptionalExtension, Result,
+    ClusterId, Error, OptionalExtension, Result,
     cluster::{Cluster, CopyConfig},
-};
-use mainstay_rpc::{
-    Verb,
-    verbs::{MaskStagedData, min_protocol},
 };
 
 /// Whether the data of the cluster `from` has passed the script of this masked copy already,
@@ -64,22 +60,4 @@ pub(crate) async fn require_unmasked_data_allowed(
         (None, _) => return Ok(()),
     };
     Err(Error::invalid("to", why).with_hint("choose another cluster"))
-}
-
-/// Fails if the host is too old to mask data.
-pub(crate) fn require_masking_support(app: &App, host: Option<&HostId>) -> Result<()> {
-    app.agent.require_protocol(host, min_protocol(MaskStagedData::NAME))
-}
-
-/// Fails if the data of the cluster `from` would have to be masked on a host that is too old. That
-/// host must not get the data at all, as it would serve it after a skipped step.
-pub(crate) fn require_masking_support_for(
-    app: &App,
-    topology: &Topology,
-    from: &ClusterId,
-) -> Result<()> {
-    if !topology.cluster.is_masked() || *from == topology.cluster.id {
-        return Ok(());
-    }
-    require_masking_support(app, topology.primary()?.host.as_ref())
 }

@@ -11,14 +11,11 @@ use mainstay_model::{
     backup::Backup,
     build::{self, EngineBuild, OTHER_VERSIONS_HINT, VersionRequirement},
     cluster::{Cluster, ClusterMode},
-    engine::{EngineEntry, Parameter, ParameterCatalogue},
+    engine::{EngineEntry, ParameterCatalogue},
     error::sanitize,
 };
 use mainstay_rpc::verbs::{EngineProperties, ListParameters};
 use std::collections::BTreeMap;
-
-/// Hosts of an earlier protocol ignore all but the common parameters.
-const ALL_PARAMETERS_PROTOCOL: u32 = 6;
 
 /// Returns the first host's engines, sorted by name. The cached description of that host is
 /// discarded first, so that an engine that was just installed is listed.
@@ -244,21 +241,6 @@ pub async fn parameters<T>(
 ) -> Result<ParameterCatalogue> {
     let names = settings.keys().cloned().collect();
     app.agent.call(&ListParameters { engine: engine.into(), version: version.into(), names }).await
-}
-
-/// Returns the protocol that a host needs to apply all these settings.
-pub async fn protocol_for_settings(
-    app: &App,
-    release: (&str, &str),
-    settings: &BTreeMap<String, String>,
-) -> Result<u32> {
-    if settings.is_empty() {
-        return Ok(0);
-    }
-    let catalogue = parameters(app, release, settings).await?;
-    let is_recent = |p: &Parameter| p.advanced || p.creation_only || p.custom;
-    let has_recent = settings.keys().filter_map(|name| catalogue.find(name)).any(is_recent);
-    Ok(if has_recent { ALL_PARAMETERS_PROTOCOL } else { 0 })
 }
 
 /// The name of the setting that holds the engine's public URL, if it has one.

@@ -2,15 +2,14 @@
 
 use crate::App;
 use futures::future::join_all;
-use mainstay_model::{ClusterId, Error, ErrorCode, Result, fleet::Host, gateway::GatewayState};
+use mainstay_model::{ClusterId, Error, Result, fleet::Host, gateway::GatewayState};
 use mainstay_rpc::verbs::{DescribeGateway, EndOldConnections};
 use std::time::Duration;
 
 /// A list of hosts does not wait longer for one of them.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Asks the host now. An error if the host or its gateway does not answer, or if the host runs an
-/// older version.
+/// Asks the host now. An error if the host or its gateway does not answer.
 pub async fn describe(app: &App, host: &Host) -> Result<GatewayState> {
     let key = host.id_unless_first();
     let reply =
@@ -27,7 +26,5 @@ pub async fn end_old_connections(app: &App, cluster: &ClusterId) -> Result<()> {
     let verb = EndOldConnections { cluster: cluster.clone() };
     let hosts = app.agent.reachable_hosts();
     let replies = join_all(hosts.iter().map(|host| app.agent.on(host.as_ref()).call(&verb))).await;
-    let mut errors = replies.into_iter().filter_map(Result::err);
-    // A host that was not upgraded has the gateway of its own version.
-    errors.find(|e| e.code != ErrorCode::HostOutdated).map_or(Ok(()), Err)
+    replies.into_iter().try_for_each(|reply| reply.map(drop))
 }

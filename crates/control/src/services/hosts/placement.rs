@@ -10,7 +10,7 @@ use crate::{
         hosts::placement::{self, Placement, PlacementHost, PlacementRequest},
     },
     services::{
-        clusters::{masking, topology::Topology},
+        clusters::topology::Topology,
         hosts::{self, engines, providers, shutdowns, tunnels},
         monitoring::probe,
         nodes::leaders,
@@ -27,14 +27,6 @@ use std::collections::BTreeSet;
 
 /// The capacity of a host whose memory is not checked.
 const UNLIMITED_NODES: usize = usize::MAX;
-/// Hosts of an earlier protocol carry only a node's port for clients.
-const PEER_PORTS_PROTOCOL: u32 = 2;
-/// Hosts of an earlier protocol ignore the limits, old passwords and second logins of database
-/// users.
-pub(crate) const USER_OPTIONS_PROTOCOL: u32 = 4;
-/// Hosts of an earlier protocol ignore the options of a migration, and give each database user the
-/// privileges of its access level.
-pub(crate) const IMPORT_OPTIONS_PROTOCOL: u32 = 6;
 /// Hosts of an earlier protocol ignore the expiry of a database user.
 pub(crate) const USER_EXPIRY_PROTOCOL: u32 = 7;
 
@@ -228,50 +220,16 @@ async fn load_candidates(
     }
     let mut candidates = join_all(assessments).await;
     nodes.retain(|node| node.cluster == cluster.id);
-    // Hosts that are too old for a feature that the cluster uses get an obstacle.
-    if engines::properties(app, &cluster.engine).await?.is_some_and(|properties| {
-        properties.has_peer_ports && engines::has_peers(cluster, &properties)
-    }) {
-        nodes.iter().try_for_each(|node| {
-            app.agent.require_protocol(node.host.as_ref(), PEER_PORTS_PROTOCOL)
-        })?;
-        exclude_older_hosts(app, &mut candidates, PEER_PORTS_PROTOCOL);
-    }
-    if cache
-        .get(&cluster.id)
-        .is_some_and(|topology| topology.accounts.users.iter().any(|account| account.has_options()))
-    {
-        exclude_older_hosts(app, &mut candidates, USER_OPTIONS_PROTOCOL);
-    }
-    if cache.get(&cluster.id).is_some_and(|topology| {
-        topology.accounts.users.iter().any(|account| account.user.has_special_grants())
-    }) {
-        exclude_older_hosts(app, &mut candidates, IMPORT_OPTIONS_PROTOCOL);
-    }
-    if cache.get(&cluster.id).is_some_and(|topology| {
+    let has_expiring_users = cache.get(&cluster.id).is_some_and(|topology| {
         topology.accounts.users.iter().any(|account| account.user.expires_at.is_some())
-    }) {
-        exclude_older_hosts(app, &mut candidates, USER_EXPIRY_PROTOCOL);
-    }
-    let release = (cluster.engine.as_str(), cluster.version.as_str());
-    let protocol = engines::protocol_for_settings(app, release, &cluster.settings).await;
-    exclude_older_hosts(app, &mut candidates, protocol.unwrap_or(mainstay_rpc::PROTOCOL_VERSION));
-    // Only the first node of a masked copy runs the script.
-    if cluster.is_masked() && nodes.is_empty() {
+    });
+    if has_expiring_users {
         for candidate in &mut candidates {
-            let outdated = masking::require_masking_support(app, candidate.key.as_ref()).err();
-            candidate.obstacle = candidate.obstacle.take().or(outdated.map(|e| e.message));
+            let outdated = app.agent.require_protocol(candidate.key.as_ref(), USER_EXPIRY_PROTOCOL);
+            candidate.obstacle = candidate.obstacle.take().or(outdated.err().map(|e| e.message));
         }
     }
     Ok((candidates, nodes))
-}
-
-/// Gives an obstacle to each candidate whose agent is older than `protocol`, unless it has one.
-fn exclude_older_hosts(app: &App, candidates: &mut [PlacementHost], protocol: u32) {
-    for candidate in candidates {
-        let outdated = app.agent.require_protocol(candidate.key.as_ref(), protocol).err();
-        candidate.obstacle = candidate.obstacle.take().or(outdated.map(|e| e.message));
-    }
 }
 
 /// Describes the host as a candidate. It has `nodes` nodes of any cluster, of which `primaries` are

@@ -1,11 +1,8 @@
-//! Polls a host for its routes and leader records, which it sends only if they have changed. A host
-//! of an older version always sends them.
+//! Polls a host for its routes and leader records, which it sends only if they have changed.
 
-use crate::{App, app::agents::is_unsupported_verb};
+use crate::App;
 use mainstay_model::{Error, HostId, Result, fleet::Host};
-use mainstay_rpc::verbs::{
-    ListLeaders, ListRouteStatuses, PollLeaders, PollRoutes, Polled, RouteState,
-};
+use mainstay_rpc::verbs::{PollLeaders, PollRoutes, Polled, RouteState};
 use std::sync::Arc;
 
 /// The routes of a host as they are now.
@@ -13,13 +10,8 @@ pub(crate) async fn routes(app: &App, host: Option<HostId>) -> Result<Arc<Polled
     let agent = app.agent.on(host.as_ref());
     let cached = app.routes.get(&host);
     let verb = PollRoutes { digest: cached.as_ref().map(|cached| cached.digest) };
-    let changed = match agent.call(&verb).await {
-        Ok(Some(changed)) => changed,
-        Ok(None) => return cached.ok_or_else(|| Error::internal("the agent sent no routes")),
-        Err(e) if is_unsupported_verb(&e) => {
-            Polled::from_routes(agent.call(&ListRouteStatuses {}).await?)
-        }
-        Err(e) => return Err(e),
+    let Some(changed) = agent.call(&verb).await? else {
+        return cached.ok_or_else(|| Error::internal("the agent sent no routes"));
     };
     let changed = Arc::new(changed);
     app.routes.retain(|other| !app.agent.is_unreachable(other.as_ref()));
@@ -31,13 +23,8 @@ pub(crate) async fn routes(app: &App, host: Option<HostId>) -> Result<Arc<Polled
 pub(crate) async fn update_leader_records(app: &App, host: &Host) -> Result<()> {
     let key = host.id_unless_first();
     let agent = app.agent.on(key.as_ref());
-    let changed = match agent.call(&PollLeaders { digest: app.failover.digest(&host.id) }).await {
-        Err(e) if is_unsupported_verb(&e) => {
-            Some(Polled::from_leaders(agent.call(&ListLeaders {}).await?))
-        }
-        reply => reply?,
-    };
-    if let Some(changed) = changed {
+    let verb = PollLeaders { digest: app.failover.digest(&host.id) };
+    if let Some(changed) = agent.call(&verb).await? {
         app.failover.cache_polled(&host.id, changed);
     }
     Ok(())

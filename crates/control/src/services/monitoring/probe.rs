@@ -1,10 +1,7 @@
 //! Probes nodes and remembers the result.
 
 use crate::{
-    App,
-    app::agents::{HostAgent, is_unsupported_verb},
-    plan::nodes::better_copy,
-    services::clusters::topology::Topology,
+    App, app::agents::HostAgent, plan::nodes::better_copy, services::clusters::topology::Topology,
 };
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
@@ -113,8 +110,8 @@ async fn probe_host(
     }
 }
 
-/// Probes the nodes by the versions of their plans if all have one and the host supports that.
-/// Otherwise it sends the whole plans.
+/// Probes the nodes by the versions of their plans if all have one. Otherwise it sends the whole
+/// plans.
 async fn call_probe(
     app: &App,
     agent: HostAgent<'_>,
@@ -124,18 +121,12 @@ async fn call_probe(
         nodes.iter().map(|(node, (_, version))| Some((node.id.clone(), (*version)?))).collect();
     if let Some(versions) = versions {
         let verb = PollNodes { versions, plans: vec![] };
-        match agent.call(&verb).await {
-            Ok(Some(reply)) => return Ok(reply),
-            // The host lacks a plan in its cache.
-            Ok(None) => {
-                return Ok(agent
-                    .call(&PollNodes { plans: plans(nodes)?, ..verb })
-                    .await?
-                    .unwrap_or_default());
-            }
-            Err(e) if is_unsupported_verb(&e) => {}
-            Err(e) => return Err(e),
+        if let Some(reply) = agent.call(&verb).await? {
+            return Ok(reply);
         }
+        // The host lacks a plan in its cache.
+        let reply = agent.call(&PollNodes { plans: plans(nodes)?, ..verb }).await?;
+        return Ok(reply.unwrap_or_default());
     }
     let mut reply = agent.call(&ProbeNodes { plans: plans(nodes)? }).await?;
     Ok(nodes

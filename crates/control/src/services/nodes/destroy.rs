@@ -8,7 +8,7 @@
 pub use crate::plan::nodes::safe_to_destroy::Coverage;
 use crate::{
     App,
-    app::{agents::is_unsupported_verb, call_agent, call_agent_on},
+    app::{call_agent, call_agent_on},
     plan::nodes::safe_to_destroy::{self, Replica},
     services::{
         clusters::topology::Topology,
@@ -66,8 +66,7 @@ pub async fn coverage_from_last_probes(
             // A voter that serves hands its data over before it is stopped.
             Some(_) if seen.is_serving() && needs_quorum => Some(Ok(None)),
             Some(_) if seen.is_serving() => {
-                let own = find_sole_copies(app, topology.plan(node)?, topology.peer(node)?).await;
-                Some(own.or_else(|e| if is_unsupported_verb(&e) { Ok(None) } else { Err(e) }))
+                Some(find_sole_copies(app, topology.plan(node)?, topology.peer(node)?).await)
             }
             // Only nodes that vote wait for one that has lost its data.
             Some(_) if seen.needs_data() && !needs_quorum => Some(Ok(None)),

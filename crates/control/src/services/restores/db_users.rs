@@ -4,10 +4,7 @@
 use crate::{
     App, app,
     plan::restores::db_users::{DeletedDbUser, Origin, users_at},
-    services::hosts::{
-        engines,
-        placement::{IMPORT_OPTIONS_PROTOCOL, USER_EXPIRY_PROTOCOL},
-    },
+    services::hosts::{engines, placement::USER_EXPIRY_PROTOCOL},
 };
 use mainstay_model::{
     ClusterId, Error, OptionalExtension, Result, Secret, Time,
@@ -142,19 +139,13 @@ pub(crate) fn mark_disabled(users: Vec<DbUser>) -> Vec<DbUser> {
 }
 
 /// Adds the users with new passwords. Afterwards `users` contains only those that the cluster did
-/// not have. Fails if a host of the cluster is so old that it would give them other privileges,
-/// or ignore their expiry.
+/// not have. Fails if a host of the cluster is so old that it would ignore their expiry.
 pub(crate) async fn add(
     app: &App,
     tx: &mut Tx,
     cluster: &ClusterId,
     users: &mut Vec<DbUser>,
 ) -> Result<()> {
-    if users.iter().any(DbUser::has_special_grants) {
-        for node in store::nodes::of_cluster(tx, cluster).await? {
-            app.agent.require_protocol(node.host.as_ref(), IMPORT_OPTIONS_PROTOCOL)?;
-        }
-    }
     if users.iter().any(|user| user.expires_at.is_some() && !user.disabled) {
         for node in store::nodes::of_cluster(tx, cluster).await? {
             app.agent.require_protocol(node.host.as_ref(), USER_EXPIRY_PROTOCOL)?;

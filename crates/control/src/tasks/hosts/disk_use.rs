@@ -18,7 +18,7 @@ use crate::{
 use futures::future::join_all;
 use mainstay_drivers::disk_limits::CleanupLevel;
 use mainstay_model::{
-    ActionKind, ErrorCode, HostId, Message, NodeId, Result,
+    ActionKind, HostId, Message, NodeId, Result,
     alert::{AlertCondition, AlertKind},
     disk::DiskUseKind,
 };
@@ -35,7 +35,7 @@ const ALERT_DAYS: i64 = 1;
 pub(crate) type LastRounds = HashMap<Option<HostId>, Option<LimitRound>>;
 
 /// Applies the limits on all reachable hosts. `last` loses the hosts that do not answer, so that
-/// they get their limits as soon as they are back. Hosts that are too old for limits are ignored.
+/// they get their limits as soon as they are back.
 pub(crate) async fn all(app: &App, last: &mut LastRounds) -> Result<()> {
     let cache = cached_clusters(app).await?;
     let clusters: Vec<&Topology> = cache.expected_running().map(|topology| &**topology).collect();
@@ -49,11 +49,7 @@ pub(crate) async fn all(app: &App, last: &mut LastRounds) -> Result<()> {
         .iter_mut()
         .map(|(host, round)| limit_if_due(app, &cache, &clusters, host.as_ref(), round))
         .collect();
-    join_all(rounds)
-        .await
-        .into_iter()
-        .filter(|result| !matches!(result, Err(e) if e.code == ErrorCode::HostOutdated))
-        .collect()
+    join_all(rounds).await.into_iter().collect()
 }
 
 /// Applies the routine limits on the host if they are due. If a disk is still almost full, it

@@ -15,8 +15,8 @@ use mainstay_model::{
     notification::NotificationKind,
 };
 use mainstay_rpc::{
-    Verb,
-    verbs::{FirstHostWatch, SetFirstHostWatch, WatchChannel, min_protocol},
+    OLDEST_PROTOCOL,
+    verbs::{FirstHostWatch, SetFirstHostWatch, WatchChannel},
 };
 use mainstay_store as store;
 use sqlx::AnyConnection;
@@ -33,7 +33,7 @@ pub async fn appoint_watchers(app: &App) -> Result<()> {
     let mut candidates = app.agent.joined_hosts();
     candidates.retain(|entry| {
         entry.last_seen.health_error.is_none()
-            && entry.last_seen.protocol() >= Some(min_protocol(SetFirstHostWatch::NAME))
+            && entry.last_seen.protocol() >= Some(OLDEST_PROTOCOL)
     });
     if candidates.is_empty() {
         return Ok(());

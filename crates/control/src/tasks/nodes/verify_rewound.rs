@@ -10,7 +10,6 @@
 
 use crate::{
     App,
-    app::agents::is_unsupported_verb,
     services::{
         clusters::topology::{Topology, cached_clusters},
         monitoring::probe,
@@ -260,11 +259,7 @@ impl PageVerification {
         let is_full = doubts.pages.len() >= MAX_UNDECIDED;
         if let Some(from) = self.next.clone().filter(|_| !is_full) {
             let verb = ScanPages { plan: topology.plan(node)?, from };
-            let scan = match app.agent.call(&verb).await {
-                // Such a host has read all pages before the rewind.
-                Err(e) if is_unsupported_verb(&e) => None,
-                answer => answer?,
-            };
+            let scan = app.agent.call(&verb).await?;
             // Data without a mark has replaced that of the rewind, as in a restore.
             let Some(scan) = scan else { return Ok(ScanOutcome::Intact) };
             if let Some(damage) = scan.damage {
@@ -321,10 +316,7 @@ impl PageVerification {
     async fn remove_marks(&self, app: &App, topology: &Topology, node: &Node) -> Result<()> {
         let verb = MarkVerified { plan: topology.plan(node)? };
         let answer = timeout(PART_TIMEOUT, app.agent.call(&verb)).await;
-        match answer.map_err(|_| Error::timed_out("a host did not answer in time"))? {
-            Err(e) if !is_unsupported_verb(&e) => return Err(e),
-            _ => {}
-        }
+        answer.map_err(|_| Error::timed_out("a host did not answer in time"))??;
         // The last probe has seen the mark, and would bring it back into the row.
         probe::probe_cluster(app, topology).await?;
         self.record(app, node, None).await

@@ -42,8 +42,12 @@ async fn host_token(app: &App, by: &User) -> Secret {
     join::invite(app, &actor, None, Default::default()).await.unwrap().token.secret
 }
 
-/// The network of this world is a fake, so nothing connects to the address.
 async fn join_as(app: &App, number: u8, secret: Secret) -> Result<()> {
+    join_with_protocol(app, number, secret, mainstay_rpc::PROTOCOL_VERSION).await
+}
+
+/// The network of this world is a fake, so nothing connects to the address.
+async fn join_with_protocol(app: &App, number: u8, secret: Secret, protocol: u32) -> Result<()> {
     let address = IpAddr::from([203, 0, 113, number]);
     let request = JoinInstallation {
         secret,
@@ -52,9 +56,23 @@ async fn join_as(app: &App, number: u8, secret: Secret) -> Result<()> {
         address,
         listen_address: None,
         has_nodes: false,
-        protocol: mainstay_rpc::PROTOCOL_VERSION,
+        protocol,
     };
     join::join(app, request, address).await.map(drop)
+}
+
+#[tokio::test]
+async fn a_host_before_0_4_0_is_refused_with_the_step_to_take() {
+    let world = World::new().await.unwrap();
+    let control = world.start_control().await.unwrap();
+    let app = &*control.app;
+    world.allow_hosts(app).await.unwrap();
+    let secret = host_token(app, &add_administrator(app, "ada").await).await;
+
+    let refusal = join_with_protocol(app, 2, secret.clone(), 5).await.unwrap_err();
+    assert_eq!(refusal.code, "host_outdated");
+    assert!(refusal.message.ends_with("upgrade that host to 0.4.0 first"), "{refusal}");
+    join_with_protocol(app, 2, secret, 6).await.unwrap();
 }
 
 #[tokio::test]

@@ -1,11 +1,11 @@
-//! Upgrade from a released version: the current binary takes over its unfinished operations, its
-//! gateway and its nodes.
+//! Upgrade from a released version: the current binary takes over its unfinished operations and its
+//! nodes.
 
 use crate::{
     basics::doctor,
     faults::killed_at_each_step::{wait_for_end, wait_for_step},
-    hosts::gateway_upgrade::{self, ConnectionProber},
-    support::{Mainstay, binary, sql_load, unpacked_dir},
+    hosts::gateway_upgrade,
+    support::{Mainstay, binary, unpacked_dir},
 };
 use mainstay_testkit::until;
 
@@ -63,6 +63,7 @@ fn its_nodes_are_a_finding_until_the_printed_restart() {
     m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1"]);
     m.psql("shop", "create table w as select n from generate_series(1, 100) n");
     m.kill();
+    gateway_upgrade::end_gateway(&m);
     m.program = binary().into();
     m.up();
 
@@ -76,44 +77,4 @@ fn its_nodes_are_a_finding_until_the_printed_restart() {
     // A node that does not answer has no finding either.
     until("the finding is gone", || is_running() && finding().is_none());
     assert_eq!(m.psql("shop", ROWS), "100|5050");
-}
-
-#[test]
-#[ignore = "soak"]
-fn the_gateway_stays_until_it_is_replaced_by_the_command() {
-    let Some(dir) = unpacked_dir("third-release") else { return };
-    let mut m =
-        Mainstay::start_through(&[], dir.join("usr/lib/mainstay/mainstay").to_str().unwrap(), &[]);
-    m.cli(&["cluster", "create", "shop", "--engine", "postgres"]);
-    m.psql("shop", "create table w(n bigint primary key)");
-    let shop = m.credentials("shop");
-    let mut open = shop.session();
-    assert_eq!(open.query("select 1").as_deref(), Some("1"));
-    let load = sql_load(shop.clone());
-    let knocker = ConnectionProber::start(shop);
-    let former = gateway_upgrade::pids(&m);
-
-    m.kill();
-    m.program = binary().into();
-    m.up();
-    // Mainstay looks at its gateway every three seconds.
-    std::thread::sleep(std::time::Duration::from_secs(4));
-    assert!(m.cli(&["status"])["old_gateways"][0].as_str().unwrap().contains("cannot hand"));
-    assert_eq!(
-        (open.query("select 2").as_deref(), &gateway_upgrade::pids(&m)),
-        (Some("2"), &former)
-    );
-
-    m.cli(&["host", "replace-gateway", "--yes"]);
-    load.wait_for_writes(5);
-    assert_eq!(open.query("select 3"), None);
-    assert_eq!(gateway_upgrade::state(&m), serde_json::json!({ "outdated": null, "draining": [] }));
-    assert!(matches!(gateway_upgrade::pids(&m)[..], [only] if !former.contains(&only)));
-    let log = std::fs::read_to_string(m.data().join("agent/gateway.log")).unwrap();
-    let errors = knocker.errors();
-    assert!(errors.is_empty() || log.contains("cannot be copied"), "{errors:?}");
-    let acknowledged = load.end();
-    assert!(
-        m.psql("shop", "select count(*) from w").parse::<usize>().unwrap() >= acknowledged.len()
-    );
 }

@@ -50,6 +50,13 @@ pub fn pids(m: &Mainstay) -> Vec<i32> {
         .collect()
 }
 
+/// Ends a gateway of 0.1.0, next to which this version does not start.
+pub fn end_gateway(m: &Mainstay) {
+    let gateways: Vec<Pid> = pids(m).into_iter().filter_map(Pid::from_raw).collect();
+    signal(&gateways, Signal::TERM);
+    until("the gateway has ended", || pids(m).is_empty());
+}
+
 /// Restarts Mainstay as another program. A connection must be open. Returns the gateway that drains
 /// then.
 fn upgrade(m: &mut Mainstay, name: &str) -> Pid {

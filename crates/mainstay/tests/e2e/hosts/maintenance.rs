@@ -126,7 +126,8 @@ fn a_stuck_operation_continues_when_its_host_is_back() {
 #[test]
 #[ignore = "soak"]
 fn hosts_are_upgraded_one_at_a_time_from_the_released_version() {
-    let Some(released) = unpacked_dir("released").map(|dir| dir.join("usr/lib/mainstay/mainstay"))
+    let Some(released) =
+        unpacked_dir("last-release").map(|dir| dir.join("usr/lib/mainstay/mainstay"))
     else {
         return;
     };
@@ -162,19 +163,13 @@ fn hosts_are_upgraded_one_at_a_time_from_the_released_version() {
     m.up();
     works(m, "postgres-1");
     let old = b.show(m);
-    assert!(old["protocol"] == 1, "{old}");
+    assert!(old["protocol"] == mainstay_rpc::OLDEST_PROTOCOL, "{old}");
     assert!(old["status_reason"].as_str().unwrap().contains("older version"), "{old}");
-    let refused = m.try_cli(&["coordination", "set", "--lease", "10s"]);
-    assert!(refused.code == 4, "{refused:?}");
-    assert!(refused.err.contains("host b runs an older version"), "{refused:?}");
     works(m, "postgres-3");
     upgrade(b, m);
 
     for host in ["a", "b", "c"] {
         let why = || m.cli(&["host", "show", host])["status_reason"].as_str().map(String::from);
-        until("its gateway is named", || {
-            saw(why()).is_some_and(|why| why.contains("host replace-gateway"))
-        });
         m.cli(&["host", "replace-gateway", host, "--yes"]);
         until("it is of this version", || saw(why()).is_none());
         wait_for_candidates(m, "postgres", 2);

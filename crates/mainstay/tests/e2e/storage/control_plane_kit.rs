@@ -177,6 +177,7 @@ fn an_earlier_key_recovers_only_what_its_release_stored() {
     let kept = with_storage(&m);
     back_up_control_plane(&m);
     m.kill();
+    crate::hosts::gateway_upgrade::end_gateway(&m);
     m.program = binary().into();
     m.up();
     until("the administrator is told", || is_reminded(&m));
@@ -204,6 +205,7 @@ fn an_earlier_backup_is_a_finding_until_it_is_deleted() {
     with_storage(&m);
     back_up_control_plane(&m);
     m.kill();
+    crate::hosts::gateway_upgrade::end_gateway(&m);
     m.program = binary().into();
     m.up();
     // The first remedy saves the kit, and the second one deletes the backups.

@@ -15,10 +15,7 @@ use crate::{
 use mainstay_drivers::multi_primary::StopReason;
 use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, node::NodeObservation, output};
 use mainstay_operations::{Operation, StepContext, Wording, steps};
-use mainstay_rpc::{
-    Verb,
-    verbs::{FollowPrimary, StopNode, SwitchOsUser, min_protocol},
-};
+use mainstay_rpc::verbs::{FollowPrimary, StopNode, SwitchOsUser};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -177,13 +174,11 @@ async fn check_settings(cx: &StepContext<App>, state: &State) -> Result<()> {
     }
 }
 
-/// Switches the node to the cluster's own OS user, if that was asked for and its host's agent is
-/// new enough.
+/// Switches the node to the cluster's own OS user, if that was asked for.
 async fn take_own_user(cx: &StepContext<App>, state: &State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     let node = topology.node(&state.node)?;
-    let protocol = min_protocol(SwitchOsUser::NAME);
-    if state.takes_own_user && cx.app.agent.require_protocol(node.host.as_ref(), protocol).is_ok() {
+    if state.takes_own_user {
         call_agent(cx, SwitchOsUser { plan: topology.plan(node)? }).await?;
     }
     Ok(())

@@ -1,7 +1,6 @@
 //! Keeps open client sessions through a planned promotion, on all hosts.
 //!
-//! Nothing here fails a promotion: an agent or gateway of an older version cannot do this, and its
-//! sessions are closed.
+//! Nothing here fails a promotion: sessions that cannot be kept are closed.
 
 use crate::App;
 use futures::future::join_all;
