@@ -117,6 +117,9 @@ const DESTRUCTIVE: &[&str] = &[
 ];
 const GUARD: &str = "control/src/services/nodes/destroy.rs";
 
+/// The API calls only `requests` of `control`, so that a change is defined in one place.
+const HIDDEN_FROM_API: &[&str] = &["services", "ops"];
+
 pub fn check(files: &[File]) -> Vec<String> {
     files.iter().filter(|f| !f.is_test()).flat_map(faults_in).collect()
 }
@@ -125,6 +128,13 @@ pub fn check(files: &[File]) -> Vec<String> {
 fn mentions(code: &str, word: &str) -> bool {
     let is_name = word.starts_with(char::is_alphanumeric);
     code.match_indices(word).any(|(at, _)| !is_name || !code[..at].ends_with(char::is_alphanumeric))
+}
+
+/// Whether the line names the module in a path, also as a part of a `use` tree.
+fn names_module(code: &str, module: &str) -> bool {
+    let paths = code.split(|c: char| !c.is_alphanumeric() && c != '_' && c != ':');
+    let mut own_paths = paths.filter(|path| !path.starts_with("std::"));
+    own_paths.any(|path| path.split("::").any(|name| name == module))
 }
 
 fn faults_in(file: &File) -> Vec<String> {
@@ -152,6 +162,12 @@ fn faults_in(file: &File) -> Vec<String> {
             .filter(|verb| code.contains(**verb) && file.room() == "control" && file.path != GUARD)
         {
             say(verb, "only services/nodes/destroy.rs deletes or overwrites data");
+        }
+        for module in HIDDEN_FROM_API
+            .iter()
+            .filter(|module| file.path.starts_with("api/src/") && names_module(code, module))
+        {
+            say(module, "the API uses only `requests` of control");
         }
         for name in ENGINES.iter().filter(|n| code.contains(**n) && !at_home(MAY_NAME_ENGINES)) {
             say(name, "no engine is named outside its room");
@@ -184,6 +200,26 @@ mod tests {
         let guard = std::fs::read_to_string(path).unwrap();
         for verb in DESTRUCTIVE {
             assert!(guard.contains(verb), "{verb}");
+        }
+    }
+
+    #[test]
+    fn the_api_uses_neither_services_nor_ops() {
+        let count = |path, line| faults_in(&file(path, line)).len();
+        for line in [
+            "use mainstay_control::services;",
+            "use mainstay_control::{App, ops};",
+            "    services::people::projects,",
+            "mainstay_control::ops::features::hidden_steps(app)",
+        ] {
+            assert_eq!(
+                ["api/src/x.rs", "mainstay/src/x.rs"].map(|path| count(path, line)),
+                [1, 0],
+                "{line}"
+            );
+        }
+        for line in ["use std::ops::Not;", "use mainstay_control::requests::stops;"] {
+            assert_eq!(count("api/src/x.rs", line), 0, "{line}");
         }
     }
 

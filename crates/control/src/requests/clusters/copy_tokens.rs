@@ -23,23 +23,12 @@ use mainstay_model::{
 const DEFAULT_LIFETIME: &str = "7d";
 const DEFAULT_MAX_COPIES: u32 = 20;
 
-/// The limits of a new token, as they were given. [`CopyScope`] explains them.
-pub struct NewScope {
-    pub script: String,
-    pub allow_no_changes: bool,
-    pub prefix: Option<String>,
-    pub plan: Option<String>,
-    pub latest: bool,
-    pub max_expires: Option<String>,
-    pub max_copies: Option<u32>,
-}
-
 /// Checks the limits of a new token, and fills in the defaults.
 pub async fn new_scope(
     app: &App,
     token: &str,
     source: &Cluster,
-    new: NewScope,
+    new: dto::CopyLimits,
 ) -> Result<CopyScope> {
     require_not_deleted(source)?;
     require_managed(source)?;

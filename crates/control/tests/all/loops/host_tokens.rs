@@ -1,12 +1,13 @@
 //! A token for adding a host ends with the rights of the administrator who asked for it.
 
+use mainstay_api_types::PatchUser;
 use mainstay_control::{
     Actor, App,
     requests::{
         hosts::join,
         people::{
-            self, UserChange,
             tokens::{self, NewToken},
+            users,
         },
     },
 };
@@ -26,6 +27,13 @@ async fn add_administrator(app: &App, name: &str) -> User {
     store::users::insert(&mut tx, &user, "unused").await.unwrap();
     store::commit(tx).await.unwrap();
     user
+}
+
+async fn change_user(app: &App, user: &User, change: PatchUser) {
+    let plan =
+        users::patch_user(mainstay_world::call(app).await.unwrap(), user.id.to_string(), change)
+            .await;
+    plan.unwrap().apply().await.unwrap();
 }
 
 /// Asks for a host token with an API token of the user.
@@ -86,14 +94,14 @@ async fn a_host_token_ends_with_its_creators_rights() {
     let of_ada = host_token(app, &ada).await;
 
     // The token stays ended when the rights return.
-    let restored = UserChange { administrator: Some(true), disabled: Some(false) };
+    let restored = PatchUser { administrator: Some(true), disabled: Some(false) };
     for loss in [
-        UserChange { administrator: Some(false), disabled: None },
-        UserChange { administrator: None, disabled: Some(true) },
+        PatchUser { administrator: Some(false), disabled: None },
+        PatchUser { administrator: None, disabled: Some(true) },
     ] {
         let of_bob = host_token(app, &bob).await;
-        people::change_user(app, &bob.id, loss).await.unwrap();
-        people::change_user(app, &bob.id, restored.clone()).await.unwrap();
+        change_user(app, &bob, loss).await;
+        change_user(app, &bob, restored.clone()).await;
         assert_eq!(join_as(app, 10, of_bob).await.unwrap_err().kind, ErrorKind::Forbidden);
     }
 

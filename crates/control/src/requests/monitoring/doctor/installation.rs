@@ -139,13 +139,13 @@ fn is_on_network(app: &App) -> bool {
 
 /// The names of the administrators who have a password and need no second factor.
 async fn administrators_without_second_factor(app: &App) -> Result<Vec<String>> {
-    let policy = second_factors::policy(app).await?;
-    if policy.required {
+    let mut conn = app.store.read().await?;
+    let without = second_factors::users_without(app, &mut conn).await?;
+    if second_factors::is_required(&mut conn).await? {
         return Ok(vec![]);
     }
-    let mut conn = app.store.read().await?;
     let mut names = Vec::new();
-    for user in policy.without {
+    for user in without {
         let account = store::sso::account(&mut conn, &user.id).await?;
         let rights = sso::rights_with(&mut conn, &user, account.as_ref()).await?;
         if rights.administrator && user.disabled_at.is_none() {
