@@ -1,8 +1,5 @@
 //! The parameters that users can set, with types and limits. None of them names files, loads code,
 //! opens the network or disables the binary log that replicas need.
-//!
-//! A `Row` has a parameter's name, kind and default, whether a change needs a restart, and its
-//! description.
 
 pub(crate) mod catalogue;
 pub(crate) mod charset;
@@ -10,267 +7,28 @@ pub(crate) mod lower_case;
 pub(crate) mod refusals;
 pub(crate) mod session_admin;
 
-use crate::text_settings::{self, SQL_MODE, TIME_ZONE};
+use crate::text_settings;
 use mainstay_drivers::Result;
 use mainstay_engine_support::Row;
 use mainstay_model::{
     Error,
     amount::{format_size, parse_bool, parse_size},
-    engine::{Parameter, ParameterKind, ParameterUnit, PendingSetting},
+    engine::{Parameter, ParameterKind, PendingSetting},
     error::sanitize,
 };
 use std::collections::BTreeMap;
 
-/// Whether a change of a parameter takes effect only after a restart.
-pub(super) const NEEDS_RESTART: bool = true;
-pub(super) const NO_RESTART: bool = false;
-
-pub(super) const KB: u64 = 1 << 10;
-pub(super) const MB: u64 = 1 << 20;
-pub(super) const GB: u64 = 1 << 30;
-/// The number of seconds in 365 days.
-pub(super) const YEAR: i64 = 31_536_000;
-
-pub(super) fn count(min: i64, max: i64) -> ParameterKind {
-    ParameterKind::Integer { min, max, unit: None }
-}
-pub(super) fn seconds(min: i64, max: i64) -> ParameterKind {
-    ParameterKind::Integer { min, max, unit: Some(ParameterUnit::Seconds) }
-}
-pub(super) fn bytes(min: u64, max: u64) -> ParameterKind {
-    ParameterKind::Size { min, max }
-}
-pub(super) const ON_OFF: ParameterKind = ParameterKind::Boolean;
-
-pub(super) fn sql_mode(default: &'static str) -> Row {
-    Row(
-        SQL_MODE,
-        ParameterKind::Text { form: None, is_line: false },
-        default,
-        NO_RESTART,
-        "SQL modes of new sessions, separated by commas; empty for none",
-    )
-}
-
-pub(super) fn time_zone() -> Row {
-    Row(
-        TIME_ZONE,
-        ParameterKind::Text { form: None, is_line: false },
-        "SYSTEM",
-        NO_RESTART,
-        "Time zone of new sessions, such as Europe/Berlin or +02:00; SYSTEM is UTC",
-    )
-}
-
-pub(super) fn binary_log_expiry() -> Row {
-    let purpose = "Seconds for which binary logs are kept, as far as the disk has room; a replica that is away for longer must be rebuilt";
-    Row("binlog_expire_logs_seconds", seconds(60, 8_553_600), "259200", NO_RESTART, purpose)
-}
-
-/// Returns MariaDB's parameters.
-pub(super) fn parameter_table() -> Vec<Row> {
-    [memory(), sessions(), monitoring(), text_and_search()].into_iter().flatten().collect()
-}
-
-fn memory() -> Vec<Row> {
-    vec![
-        Row(
-            "innodb_buffer_pool_size",
-            bytes(64 * MB, 16 << 40),
-            "128MB",
-            NEEDS_RESTART,
-            "Memory for cached tables and indexes",
-        ),
-        Row(
-            "innodb_log_file_size",
-            bytes(16 * MB, 512 * GB),
-            "96MB",
-            NEEDS_RESTART,
-            "Size of the redo log; larger means fewer checkpoints",
-        ),
-        Row(
-            "tmp_table_size",
-            bytes(MB, 64 * GB),
-            "16MB",
-            NO_RESTART,
-            "Largest temporary table in memory; larger ones go to disk",
-        ),
-        Row(
-            "max_heap_table_size",
-            bytes(MB, 64 * GB),
-            "16MB",
-            NO_RESTART,
-            "Maximum size of MEMORY tables",
-        ),
-        Row(
-            "sort_buffer_size",
-            bytes(64 * KB, GB),
-            "2MB",
-            NO_RESTART,
-            "Memory for one sort of one session",
-        ),
-        Row(
-            "join_buffer_size",
-            bytes(16 * KB, GB),
-            "256kB",
-            NO_RESTART,
-            "Memory for one join without an index",
-        ),
-        Row(
-            "max_allowed_packet",
-            bytes(MB, GB),
-            "16MB",
-            NO_RESTART,
-            "Largest statement, row or value",
-        ),
-        Row(
-            "innodb_io_capacity",
-            count(100, 2000),
-            "200",
-            NO_RESTART,
-            "Number of disk operations per second for background work",
-        ),
-        binary_log_expiry(),
-    ]
-}
-
-fn sessions() -> Vec<Row> {
-    vec![
-        Row(
-            "max_connections",
-            count(10, 100_000),
-            "151",
-            NO_RESTART,
-            "Maximum number of client connections",
-        ),
-        Row(
-            "wait_timeout",
-            seconds(1, YEAR),
-            "28800",
-            NO_RESTART,
-            "Seconds after which idle clients are disconnected",
-        ),
-        Row(
-            "interactive_timeout",
-            seconds(1, YEAR),
-            "28800",
-            NO_RESTART,
-            "The same for interactive clients, such as the mariadb command",
-        ),
-        Row(
-            "idle_transaction_timeout",
-            seconds(0, YEAR),
-            "0",
-            NO_RESTART,
-            "Seconds after which idle transactions are ended; 0 turns it off",
-        ),
-        Row(
-            "net_read_timeout",
-            seconds(1, YEAR),
-            "30",
-            NO_RESTART,
-            "Seconds to wait for more data from a client",
-        ),
-        Row(
-            "net_write_timeout",
-            seconds(1, YEAR),
-            "60",
-            NO_RESTART,
-            "Seconds to wait for a client to take data",
-        ),
-        Row(
-            "innodb_lock_wait_timeout",
-            seconds(0, 100_000_000),
-            "50",
-            NO_RESTART,
-            "Seconds to wait for a row lock",
-        ),
-        Row(
-            "lock_wait_timeout",
-            seconds(0, YEAR),
-            "86400",
-            NO_RESTART,
-            "Seconds to wait for a table lock",
-        ),
-        Row(
-            "max_statement_time",
-            ParameterKind::Decimal { min: 0.0, max: YEAR as f64 },
-            "0",
-            NO_RESTART,
-            "Seconds after which statements are cancelled; 0 turns it off",
-        ),
-        Row(
-            "max_prepared_stmt_count",
-            count(0, 4_294_967_295),
-            "16382",
-            NO_RESTART,
-            "Maximum number of prepared statements of all clients",
-        ),
-        Row("event_scheduler", ON_OFF, "off", NO_RESTART, "Run scheduled events"),
-        sql_mode(
-            "STRICT_TRANS_TABLES,ERROR_FOR_DIVISION_BY_ZERO,NO_AUTO_CREATE_USER,NO_ENGINE_SUBSTITUTION",
-        ),
-        time_zone(),
-    ]
-}
-
-fn monitoring() -> Vec<Row> {
-    vec![
-        Row("slow_query_log", ON_OFF, "off", NO_RESTART, "Log slow statements"),
-        Row(
-            "long_query_time",
-            ParameterKind::Decimal { min: 0.0, max: YEAR as f64 },
-            "10",
-            NO_RESTART,
-            "Seconds after which a statement is slow",
-        ),
-        Row(
-            "log_queries_not_using_indexes",
-            ON_OFF,
-            "off",
-            NO_RESTART,
-            "Log statements that use no index, too",
-        ),
-        Row("innodb_print_all_deadlocks", ON_OFF, "off", NO_RESTART, "Log all deadlocks"),
-        Row(
-            "performance_schema",
-            ON_OFF,
-            "off",
-            NEEDS_RESTART,
-            "Collect statistics of statements, waits and locks (takes memory)",
-        ),
-    ]
-}
-
-fn text_and_search() -> Vec<Row> {
-    vec![
-        Row(
-            "group_concat_max_len",
-            count(4, 4_294_967_295),
-            "1048576",
-            NO_RESTART,
-            "Longest result of GROUP_CONCAT, in bytes",
-        ),
-        Row(
-            "innodb_ft_min_token_size",
-            count(0, 16),
-            "3",
-            NEEDS_RESTART,
-            "Shortest word in full-text indexes of InnoDB",
-        ),
-        Row(
-            "ft_min_word_len",
-            count(1, 84),
-            "4",
-            NEEDS_RESTART,
-            "Shortest word in full-text indexes of other tables",
-        ),
-    ]
-}
-
-/// The further parameters of each vendor, which [`Row::parse_table`] reads.
+/// The common parameters of each vendor, which [`Row::parse_table`] reads.
+const MARIADB_COMMON_TABLE: &str = include_str!("parameters/mariadb_common.txt");
+pub(super) const MYSQL_COMMON_TABLE: &str = include_str!("parameters/mysql_common.txt");
+/// The further parameters of each vendor, in the same form.
 pub(super) const MARIADB_TABLE: &str = include_str!("parameters/mariadb.txt");
 pub(super) const MYSQL_TABLE: &str = include_str!("parameters/mysql.txt");
+
+/// Returns MariaDB's common parameters.
+pub(super) fn parameter_table() -> Vec<Row> {
+    Row::parse_table(MARIADB_COMMON_TABLE, None)
+}
 
 pub(super) fn describe(rows: Vec<Row>) -> Vec<Parameter> {
     rows.into_iter().map(Parameter::from).collect()
@@ -439,7 +197,7 @@ mod tests {
 
     #[test]
     fn every_line_of_the_tables_is_read_and_has_a_valid_default() {
-        for table in [MARIADB_TABLE, MYSQL_TABLE] {
+        for table in [MARIADB_COMMON_TABLE, MYSQL_COMMON_TABLE, MARIADB_TABLE, MYSQL_TABLE] {
             let lines = table.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
             let defaults = wanted_settings(Row::parse_table(table, None), &BTreeMap::new());
             assert_eq!(defaults.unwrap().len(), lines.count());
@@ -455,7 +213,7 @@ mod tests {
         ]);
         assert_eq!(
             chosen_lines(parameter_table(), &given),
-            [("sort_buffer_size", (4 * MB).to_string())]
+            [("sort_buffer_size", "4194304".to_string())]
         );
         assert_eq!(
             wanted_settings(parameter_table(), &settings(&[("wait_timeout", "soon")]))
