@@ -529,9 +529,6 @@ mod promise {
         assert!(host.disk_total_bytes >= host.disk_free_bytes);
         assert!(host.boot_id.len() == 36);
         assert_eq!(host.is_root, rustix::process::geteuid().is_root());
-        runtime
-            .host_resources(std::path::Path::new("/no/such/test_dir"))
-            .await
-            .expect_err("absent");
+        runtime.host_resources(std::path::Path::new("/no/such/place")).await.expect_err("absent");
     }
 }

@@ -8,7 +8,7 @@ use mainstay_cli::{
     input,
     output::{clean, note},
 };
-use mainstay_drivers::discovery::RepositoryContent;
+use mainstay_drivers::storage::RepositoryContent;
 use mainstay_model::{Secret, secret};
 use std::path::Path;
 

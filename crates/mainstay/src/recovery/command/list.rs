@@ -5,7 +5,7 @@ use mainstay_cli::{
     exit::{Exit, Outcome},
     output::{self, note},
 };
-use mainstay_drivers::discovery::RepositoryContent::{self, Cluster, ControlPlane, Nothing};
+use mainstay_drivers::storage::RepositoryContent::{self, Cluster, ControlPlane, Nothing};
 use mainstay_model::{Secret, control_plane_key};
 use mainstay_recovery::advice;
 
