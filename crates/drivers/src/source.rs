@@ -43,6 +43,13 @@ pub enum SourceEntryKind {
     },
 }
 
+impl SourceEntryKind {
+    /// Describes a file that must exist, and is read whole.
+    pub fn whole_file(size: Option<u64>, open: FileOpener) -> SourceEntryKind {
+        SourceEntryKind::File { size, may_vanish: false, open, reuse: BaseReuse::Nothing }
+    }
+}
+
 /// Which bytes of a file the storage reuses from the base backup (see `BaseSnapshot`), because they
 /// are unchanged. If every storage has the base (`BaseBackup::is_in_all_storages`), the reader
 /// yields only the other bytes, in order. Otherwise it yields the whole file, and the agent passes

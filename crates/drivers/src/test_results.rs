@@ -8,7 +8,7 @@ pub use crate::discovery::TestVerdict;
 use crate::{
     Result,
     discovery::is_damage,
-    storage::{BaseReuse, Snapshot, SnapshotSource, SourceEntry, SourceEntryKind, Storage},
+    storage::{Snapshot, SnapshotSource, SourceEntry, SourceEntryKind, Storage},
 };
 use mainstay_model::{BackupId, ClusterId, Error, Time, backup::BackupMetadata};
 use std::{
@@ -64,8 +64,7 @@ impl SnapshotSource for TestResultsSource {
         let bytes = self.file.take()?;
         let size = Some(bytes.len() as u64);
         let open = Box::new(move || Ok(Box::new(Cursor::new(bytes)) as Box<dyn Read + Send>));
-        let kind =
-            SourceEntryKind::File { size, may_vanish: false, open, reuse: BaseReuse::Nothing };
+        let kind = SourceEntryKind::whole_file(size, open);
         Some(Ok(SourceEntry {
             path: "restore-tests.json".into(),
             mode: 0o600,

@@ -11,9 +11,8 @@ use mainstay_builds::{BUILD_LIST_FILE, Cache, build_list, import_unpacked, is_sh
 use mainstay_drivers::{
     progress::Progress,
     storage::{
-        BUILD_KIND, BaseReuse, FileSink, RepositoryRef, ScrubDepth, Snapshot, SnapshotEntry,
-        SnapshotLabel, SnapshotSink, SnapshotSource, SourceEntry, SourceEntryKind, Storage,
-        is_damage,
+        BUILD_KIND, FileSink, RepositoryRef, ScrubDepth, Snapshot, SnapshotEntry, SnapshotLabel,
+        SnapshotSink, SnapshotSource, SourceEntry, SourceEntryKind, Storage, is_damage,
     },
 };
 use mainstay_model::{
@@ -177,12 +176,7 @@ impl BundleSource {
             path: name.into(),
             mode: 0o644,
             mtime,
-            kind: SourceEntryKind::File {
-                size: Some(size),
-                may_vanish: false,
-                open: Box::new(move || Ok(reader)),
-                reuse: BaseReuse::Nothing,
-            },
+            kind: SourceEntryKind::whole_file(Some(size), Box::new(move || Ok(reader))),
         });
         let metadata = BackupMetadata {
             engine: build.name.clone(),

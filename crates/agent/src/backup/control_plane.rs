@@ -9,8 +9,8 @@ use crate::{
     backup::capture::{delete_and_prune, deletion_outcome},
 };
 use mainstay_drivers::storage::{
-    BaseReuse, CONTROL_PLANE_KIND, ScrubDepth, SnapshotSource, SourceEntry, SourceEntryKind,
-    Storage, is_damage,
+    CONTROL_PLANE_KIND, ScrubDepth, SnapshotSource, SourceEntry, SourceEntryKind, Storage,
+    is_damage,
 };
 use mainstay_model::{Error, Result, Time, backup::BackupMetadata, history::Lineage};
 use mainstay_rpc::verbs::{StoreControlPlane, StoredControlPlane};
@@ -185,6 +185,6 @@ fn file_entry(name: &str, path: &Path, mtime: Time) -> Result<SourceEntry> {
         path: name.into(),
         mode: 0o600,
         mtime,
-        kind: SourceEntryKind::File { size, may_vanish: false, open, reuse: BaseReuse::Nothing },
+        kind: SourceEntryKind::whole_file(size, open),
     })
 }

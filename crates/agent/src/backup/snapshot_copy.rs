@@ -9,8 +9,8 @@ use crate::backup::pipe::{Backlog, Budget, CANCEL_POLL_INTERVAL, Pipe};
 use mainstay_drivers::{
     progress::Progress,
     storage::{
-        BaseReuse, FileSink, SnapshotEntry, SnapshotEntryKind, SnapshotLabel, SnapshotSink,
-        SnapshotSource, SourceEntry, SourceEntryKind, Storage, StoredSnapshot,
+        FileSink, SnapshotEntry, SnapshotEntryKind, SnapshotLabel, SnapshotSink, SnapshotSource,
+        SourceEntry, SourceEntryKind, Storage, StoredSnapshot,
     },
 };
 use mainstay_model::{BackupId, Error, ErrorCode, Result, backup::BackupMetadata};
@@ -284,12 +284,9 @@ impl SnapshotSource for CopiedSnapshot {
         let kind = match kind {
             SnapshotEntryKind::Dir => SourceEntryKind::Dir,
             SnapshotEntryKind::Symlink { target } => SourceEntryKind::Symlink { target },
-            SnapshotEntryKind::File { size } => SourceEntryKind::File {
-                size: Some(size),
-                may_vanish: false,
-                open: self.relay.request_file(&path).opener(),
-                reuse: BaseReuse::Nothing,
-            },
+            SnapshotEntryKind::File { size } => {
+                SourceEntryKind::whole_file(Some(size), self.relay.request_file(&path).opener())
+            }
         };
         Some(Ok(SourceEntry { path, mode, mtime, kind }))
     }

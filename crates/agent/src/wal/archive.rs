@@ -23,7 +23,7 @@ use mainstay_drivers::{
     engine::{Node, NodePlan},
     files,
     runtime::{InstanceId, InstanceState, StopMode},
-    storage::{BaseReuse, SnapshotSource, SourceEntry, SourceEntryKind, Storage, WAL_KIND},
+    storage::{SnapshotSource, SourceEntry, SourceEntryKind, Storage, WAL_KIND},
     wal_archive::{
         KEY_CHAIN, KEY_FIRST_SEGMENT, KEY_FROM, KEY_LAST_SEGMENT, KEY_SEGMENT_COUNT, KEY_UNTIL,
         SEGMENTS_DIR, WalArchiver, WalSegment,
@@ -422,12 +422,7 @@ fn segment_entry(segment: WalSegment) -> SourceEntryKind {
         let wal = ExactReader { inner: opened, remaining: valid_bytes };
         Ok(Box::new(wal.chain(io::repeat(0).take(size - valid_bytes))) as Box<dyn Read + Send>)
     };
-    SourceEntryKind::File {
-        size: Some(size),
-        may_vanish: false,
-        reuse: BaseReuse::Nothing,
-        open: Box::new(open),
-    }
+    SourceEntryKind::whole_file(Some(size), Box::new(open))
 }
 
 /// Reads exactly `remaining` bytes, and fails if the file has fewer.

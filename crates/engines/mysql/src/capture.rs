@@ -28,7 +28,7 @@ use mainstay_drivers::{
     gate::CaptureGate,
     progress::Progress,
     runtime::{ToolOutput, ToolStreams},
-    storage::{BaseReuse, SnapshotSource, SourceEntry, SourceEntryKind},
+    storage::{SnapshotSource, SourceEntry, SourceEntryKind},
 };
 use mainstay_engine_support::arg;
 use mainstay_model::{
@@ -132,12 +132,7 @@ impl SnapshotSource for BackupStream {
         let buffered =
             |reader| Box::new(BufReader::with_capacity(64 << 10, reader)) as Box<dyn Read + Send>;
         let open = Box::new(move || BackupToolReader::start(context).map(buffered));
-        let kind = SourceEntryKind::File {
-            size: None,
-            may_vanish: false,
-            open,
-            reuse: BaseReuse::Nothing,
-        };
+        let kind = SourceEntryKind::whole_file(None, open);
         Some(Ok(SourceEntry {
             path: STREAM_FILE.into(),
             mode: 0o600,

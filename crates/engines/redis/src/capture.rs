@@ -19,7 +19,7 @@ use mainstay_drivers::{
     engine::Node,
     gate::CaptureGate,
     progress::Progress,
-    storage::{BaseReuse, SnapshotSource, SourceEntry, SourceEntryKind},
+    storage::{SnapshotSource, SourceEntry, SourceEntryKind},
     wait::Wait,
 };
 use mainstay_engine_support::version_key;
@@ -197,12 +197,7 @@ impl SnapshotSource for Snapshot {
             }
             Ok(Box::new(stream) as Box<dyn std::io::Read + Send>)
         });
-        let kind = SourceEntryKind::File {
-            size: None,
-            may_vanish: false,
-            open,
-            reuse: BaseReuse::Nothing,
-        };
+        let kind = SourceEntryKind::whole_file(None, open);
         Some(Ok(SourceEntry {
             path: DUMP_FILE.into(),
             mode: 0o600,

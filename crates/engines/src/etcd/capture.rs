@@ -8,7 +8,7 @@ use mainstay_drivers::{
     Result,
     engine::Node,
     progress::Progress,
-    storage::{BaseReuse, SnapshotSource, SourceEntry, SourceEntryKind},
+    storage::{SnapshotSource, SourceEntry, SourceEntryKind},
 };
 use mainstay_model::{
     Error, ErrorCode,
@@ -111,12 +111,7 @@ impl SnapshotSource for SnapshotCapture {
                 is_complete,
             }) as Box<dyn Read + Send>)
         });
-        let kind = SourceEntryKind::File {
-            size: None,
-            may_vanish: false,
-            open,
-            reuse: BaseReuse::Nothing,
-        };
+        let kind = SourceEntryKind::whole_file(None, open);
         Some(Ok(SourceEntry {
             path: SNAPSHOT_FILE.into(),
             mode: 0o600,

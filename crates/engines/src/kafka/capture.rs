@@ -30,7 +30,7 @@ use mainstay_drivers::{
     Result,
     engine::Node,
     progress::Progress,
-    storage::{BaseReuse, FileOpener, SnapshotSource, SourceEntry, SourceEntryKind},
+    storage::{SnapshotSource, SourceEntry, SourceEntryKind},
 };
 use mainstay_engine_support::staged::new_backup_metadata;
 use mainstay_model::{Error, ErrorCode, backup::BackupMetadata, error::sanitize};
@@ -215,10 +215,6 @@ struct SegmentSource {
     stage: Stage,
 }
 
-fn file_entry(size: Option<u64>, open: FileOpener) -> SourceEntryKind {
-    SourceEntryKind::File { size, may_vanish: false, open, reuse: BaseReuse::Nothing }
-}
-
 impl SegmentSource {
     /// Makes the backup end at the cut of `state`.
     fn extend_to(&mut self, state: ClusterState) -> Result<()> {
@@ -345,7 +341,7 @@ impl SegmentSource {
             batch: Cursor::default(),
         };
         self.current = Some(partition);
-        Ok(Some((path, file_entry(None, Box::new(|| Ok(Box::new(segment)))))))
+        Ok(Some((path, SourceEntryKind::whole_file(None, Box::new(|| Ok(Box::new(segment)))))))
     }
 
     /// Returns the backup's next entry. Each pass yields its folder, and then each partition's
@@ -389,7 +385,7 @@ impl SegmentSource {
         let manifest = serde_json::to_vec_pretty(&self.manifest).map_err(Error::internal)?;
         Ok(Some((
             MANIFEST.into(),
-            file_entry(
+            SourceEntryKind::whole_file(
                 Some(manifest.len() as u64),
                 Box::new(|| Ok(Box::new(Cursor::new(manifest)))),
             ),

@@ -3,7 +3,7 @@
 
 use mainstay_drivers::{
     Result, files,
-    storage::{BaseReuse, FileOpener, SnapshotSource, SourceEntry, SourceEntryKind},
+    storage::{FileOpener, SnapshotSource, SourceEntry, SourceEntryKind},
 };
 use mainstay_model::{
     Error, ErrorCode,
@@ -103,7 +103,7 @@ impl ChecksummedSource {
             };
             Ok(Box::new(Sha256Reader { inner, sum: Sha256::new(), name, sums }))
         });
-        SourceEntryKind::File { size, may_vanish: false, open, reuse: BaseReuse::Nothing }
+        SourceEntryKind::whole_file(size, open)
     }
 
     /// Returns the entry for the list of checksums. Storages read several files at once, so this
@@ -121,12 +121,7 @@ impl ChecksummedSource {
             Error::failed(ErrorCode::NotRead, "a file of the backup was not read")
         })?;
         let size = Some(lines.len() as u64);
-        Ok(SourceEntryKind::File {
-            size,
-            may_vanish: false,
-            open: Box::new(|| Ok(Box::new(Cursor::new(lines)))),
-            reuse: BaseReuse::Nothing,
-        })
+        Ok(SourceEntryKind::whole_file(size, Box::new(|| Ok(Box::new(Cursor::new(lines))))))
     }
 }
 

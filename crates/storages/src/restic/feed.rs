@@ -6,7 +6,7 @@ use crate::{
     source::{FileTicket, JobTracker, PathOrderCheck},
 };
 use mainstay_drivers::{
-    storage::{BaseReuse, SnapshotLabel, SnapshotSource, SourceEntry, SourceEntryKind},
+    storage::{SnapshotLabel, SnapshotSource, SourceEntry, SourceEntryKind},
     wait::Wait,
 };
 use mainstay_model::{Error, Result};
@@ -114,6 +114,6 @@ fn record_entry(record: &Record) -> Result<SourceEntry> {
     let json = record.to_json()?;
     let size = Some(json.len() as u64);
     let open = Box::new(move || Ok(Box::new(io::Cursor::new(json)) as Box<dyn io::Read + Send>));
-    let kind = SourceEntryKind::File { size, may_vanish: false, open, reuse: BaseReuse::Nothing };
+    let kind = SourceEntryKind::whole_file(size, open);
     Ok(SourceEntry { path: record::NAME.into(), mode: 0o600, mtime: record.label.created_at, kind })
 }

@@ -27,7 +27,7 @@ use mainstay_drivers::{
     files,
     gate::CaptureGate,
     progress::Progress,
-    storage::{BaseReuse, Reflinker, SnapshotSource, SourceEntry, SourceEntryKind},
+    storage::{Reflinker, SnapshotSource, SourceEntry, SourceEntryKind},
 };
 use mainstay_model::{Error, ErrorCode, Time, backup::BackupMetadata, node::NodeRole};
 use std::{
@@ -302,12 +302,7 @@ impl Capture {
             };
             Ok(Box::new(Crc32Reader::new(file, size, ticket)))
         };
-        let kind = SourceEntryKind::File {
-            size: Some(size),
-            may_vanish: false,
-            open: Box::new(open),
-            reuse: BaseReuse::Nothing,
-        };
+        let kind = SourceEntryKind::whole_file(Some(size), Box::new(open));
         Ok(SourceEntry { path, mode, mtime, kind })
     }
 
@@ -349,8 +344,7 @@ impl Capture {
         let list = self.checksums.list().into_bytes();
         let size = Some(list.len() as u64);
         let open = Box::new(move || Ok(Box::new(Cursor::new(list)) as Box<dyn Read + Send>));
-        let kind =
-            SourceEntryKind::File { size, may_vanish: false, open, reuse: BaseReuse::Nothing };
+        let kind = SourceEntryKind::whole_file(size, open);
         SourceEntry {
             path: Path::new(LATE_DIR).join(CHECKSUM_LIST),
             mode: 0o600,

@@ -27,7 +27,7 @@ use mainstay_drivers::{
     files::{self, unblocked},
     gate::CaptureGate,
     rewind::is_unverified,
-    storage::{BaseReuse, SourceEntry, SourceEntryKind},
+    storage::{SourceEntry, SourceEntryKind},
 };
 use mainstay_model::{
     Error, ErrorCode, Time,
@@ -171,12 +171,7 @@ impl BackupTrailer {
             path,
             mode: 0o600,
             mtime: self.stopped_at,
-            kind: SourceEntryKind::File {
-                size: Some(size),
-                may_vanish: false,
-                open,
-                reuse: BaseReuse::Nothing,
-            },
+            kind: SourceEntryKind::whole_file(Some(size), open),
         }))
     }
 
