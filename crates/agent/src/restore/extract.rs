@@ -15,7 +15,6 @@ use crate::{
     node::{
         heartbeat::with_heartbeat,
         lifecycle::{IfUnknown, staging_lock_key},
-        ready::{AwaitedInstance, is_ready},
         volumes::Label,
     },
     restore::{disk_watch::RestorePurpose, stage_restore::isolated_instance_id},
@@ -123,16 +122,7 @@ impl Agent {
         let mut service = engine.service_for(&node).await?;
         service.spec.restarts = 0;
         let instance = isolated_instance_id(&plan.id, label);
-        self.ensure_instance(&node, &instance, &service).await?;
-        let awaited = AwaitedInstance {
-            node: &node,
-            instance,
-            log_file: &service.spec.log_file,
-            ready_within: service.ready_within,
-            progress: &context.progress,
-            is_trial: false,
-        };
-        self.wait_until(&awaited, is_ready).await?;
+        self.start_isolated(&node, &instance, &service, &context.progress).await?;
         Ok(node)
     }
 

@@ -8,7 +8,6 @@ use crate::{
         heartbeat::cancellable_with_heartbeat,
         lifecycle::staging_lock_key,
         migration::with_options,
-        ready::{AwaitedInstance, is_ready},
         volumes::{DATA_DIR_NAME, DirectoryState, Label},
     },
     restore::{disk_watch::RestorePurpose, stage_restore::isolated_instance_id},
@@ -108,16 +107,7 @@ impl Agent {
         let mut service = engine.service_for(&scratch).await?;
         service.spec.restarts = 0;
         let instance = isolated_instance_id(&node.plan.id, &label);
-        self.ensure_instance(&scratch, &instance, &service).await?;
-        let awaited = AwaitedInstance {
-            node: &scratch,
-            instance,
-            log_file: &service.spec.log_file,
-            ready_within: service.ready_within,
-            progress,
-            is_trial: false,
-        };
-        self.wait_until(&awaited, is_ready).await?;
+        self.start_isolated(&scratch, &instance, &service, progress).await?;
         if let Some(accounts) = engine.capabilities().accounts {
             accounts.ensure(&scratch).await?;
         }

@@ -10,7 +10,6 @@ use crate::{
     node::{
         heartbeat::with_heartbeat,
         lifecycle::{IfUnknown, staging_lock_key},
-        ready::{AwaitedInstance, is_ready},
         volumes::Label,
     },
     restore::{
@@ -145,16 +144,7 @@ impl Agent {
         let scripts: &dyn ScriptRunner = engine.capabilities().scripts.ok_or_else(unsupported)?;
         let mut service = engine.service_for(node).await?;
         service.spec.restarts = 0;
-        self.ensure_instance(node, instance, &service).await?;
-        let awaited = AwaitedInstance {
-            node,
-            instance: instance.clone(),
-            log_file: &service.spec.log_file,
-            ready_within: service.ready_within,
-            progress,
-            is_trial: false,
-        };
-        self.wait_until(&awaited, is_ready).await?;
+        self.start_isolated(node, instance, &service, progress).await?;
         progress.start_phase("running the script on the restored data");
         let running = scripts.mask(node, masking);
         let report =

@@ -11,7 +11,6 @@ use crate::{
     node::{
         heartbeat::with_heartbeat,
         lifecycle::{IfUnknown, staging_lock_key},
-        ready::{AwaitedInstance, is_ready},
         volumes::{DirectoryState, Label},
     },
     restore::{
@@ -404,16 +403,7 @@ impl Agent {
         service.spec.restarts = 0;
         service.spec.background = staged.verb.restore_test.is_some();
         let started_at = Instant::now();
-        self.ensure_instance(&staged.node, &staged.instance, &service).await?;
-        let awaited = AwaitedInstance {
-            node: &staged.node,
-            instance: staged.instance.clone(),
-            log_file: &service.spec.log_file,
-            ready_within: service.ready_within,
-            progress,
-            is_trial: false,
-        };
-        self.wait_until(&awaited, is_ready).await?;
+        self.start_isolated(&staged.node, &staged.instance, &service, progress).await?;
         let start_seconds = started_at.elapsed().as_secs_f64();
         progress.start_phase("checking the restored database");
         let metadata = parts.first();

@@ -12,7 +12,6 @@ use crate::{
     node::{
         heartbeat::with_heartbeat,
         lifecycle::{IfUnknown, staging_lock_key},
-        ready::{AwaitedInstance, is_ready},
         volumes::{DirectoryState, Label},
     },
     restore::{
@@ -281,16 +280,7 @@ impl Agent {
         let mut service = engine.service_for(node).await?;
         service.spec.restarts = 0;
         let started_at = Instant::now();
-        self.ensure_instance(node, instance, &service).await?;
-        let awaited = AwaitedInstance {
-            node,
-            instance: instance.clone(),
-            log_file: &service.spec.log_file,
-            ready_within: service.ready_within,
-            progress,
-            is_trial: false,
-        };
-        self.wait_until(&awaited, is_ready).await?;
+        self.start_isolated(node, instance, &service, progress).await?;
         let start_seconds = started_at.elapsed().as_secs_f64();
         progress.start_phase("gathering statistics");
         let checks = with_heartbeat(
