@@ -157,20 +157,8 @@ impl SnapshotSource for BackupStream {
         // An end in the future would keep the next writes out of the recovery window.
         let now = Time::from(jiff::Timestamp::now());
         metadata.stopped_at = parse_end_time(tool_log).map(|end| end.min(now));
-        let session = &mut self.session;
-        let counted = async {
-            Ok::<_, Error>((
-                counts::count_tables(session).await?,
-                counts::estimate_rows(session).await?,
-            ))
-        };
-        let (tables_after, rows) = self.context.handle.block_on(counted)?;
-        metadata.memory_tables = self.context.handle.block_on(counts::memory_tables(session))?;
-        metadata.estimates.extend(rows);
-        metadata.estimates.extend(tables_after.clone());
-        if tables_after == self.tables_before {
-            metadata.exact = tables_after;
-        }
+        let counting = counts::record(&mut self.session, &self.tables_before, &mut metadata);
+        self.context.handle.block_on(counting)?;
         Ok(metadata)
     }
 

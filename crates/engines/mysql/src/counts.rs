@@ -3,6 +3,7 @@
 
 use crate::connect::Session;
 use mainstay_drivers::Result;
+use mainstay_model::backup::BackupMetadata;
 use std::collections::BTreeMap;
 
 const TABLE_COUNTS: &str = "
@@ -30,9 +31,21 @@ pub(super) async fn count_tables(session: &mut Session) -> Result<Counts> {
     read_counts(session, TABLE_COUNTS).await
 }
 
-/// Reads the estimated number of rows of each InnoDB table.
-pub(super) async fn estimate_rows(session: &mut Session) -> Result<Counts> {
-    read_counts(session, ROW_ESTIMATES).await
+/// Records the counts at the end of a backup. Those of tables are exact only if they equal
+/// `tables_before`.
+pub(super) async fn record(
+    session: &mut Session,
+    tables_before: &Counts,
+    metadata: &mut BackupMetadata,
+) -> Result<()> {
+    let tables = count_tables(session).await?;
+    metadata.estimates.extend(read_counts(session, ROW_ESTIMATES).await?);
+    metadata.memory_tables = memory_tables(session).await?;
+    metadata.estimates.extend(tables.clone());
+    if tables == *tables_before {
+        metadata.exact = tables;
+    }
+    Ok(())
 }
 
 /// Returns the names of the MEMORY tables, whose rows are in no backup.

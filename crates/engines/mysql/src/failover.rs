@@ -43,16 +43,8 @@ impl FailoverControl for MariaDb {
 
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {
         let mut session = admin_session(node).await?;
-        if replica_status(&mut session).await?.is_some() {
-            let message = format!(
-                "{} is not a primary, so it has no writes to stop; check the current state of the cluster",
-                node.plan.name
-            );
-            return Err(Error::conflict(ErrorCode::NotAPrimary, message));
-        }
-        events::record_disabled_or_warn(node).await;
-        memory_tables::before_demotion(&mut session).await?;
-        make_read_only(node, &mut session).await?;
+        let is_following = replica_status(&mut session).await?.is_some();
+        stop_primary_writes(node, &mut session, is_following).await?;
         // The position is read after writes have stopped, so that it includes every acknowledged
         // write.
         Ok(WritesStopped { position: current_position(node, &mut session).await?, stopped: false })
@@ -87,14 +79,7 @@ impl FailoverControl for MariaDb {
                 return Ok(());
             }
             if replica_status(&mut session).await?.is_none() {
-                let message = format!(
-                    "{} does not have the writes up to {} and does not follow any more",
-                    node.plan.name, wanted.text
-                );
-                return Err(Error::conflict(
-                    ErrorCode::OtherHistory,
-                    format!("{message}; rebuild it"),
-                ));
+                return Err(not_following_error(node, wanted));
             }
             if !wait.tick().await {
                 let bytes = missing.map_or("an unknown number of".into(), |n| format!("about {n}"));
@@ -162,6 +147,43 @@ async fn current_position(node: &Node, session: &mut Session) -> Result<WalPosit
     })
 }
 
+/// Stops the writes of a primary that is about to be demoted. Fails if the node follows another.
+pub(super) async fn stop_primary_writes(
+    node: &Node,
+    session: &mut Session,
+    is_following: bool,
+) -> Result<()> {
+    if is_following {
+        let message = format!(
+            "{} is not a primary, so it has no writes to stop; check the current state of the cluster",
+            node.plan.name
+        );
+        return Err(Error::conflict(ErrorCode::NotAPrimary, message));
+    }
+    events::record_disabled_or_warn(node).await;
+    memory_tables::before_demotion(session).await?;
+    make_read_only(node, session).await
+}
+
+pub(super) fn not_following_error(node: &Node, wanted: &WalPosition) -> Error {
+    let message = format!(
+        "{} does not have the writes up to {} and does not follow any more; rebuild it",
+        node.plan.name, wanted.text
+    );
+    Error::conflict(ErrorCode::OtherHistory, message)
+}
+
+/// `last_error` is the server's reason, which may be empty.
+pub(super) fn not_applying_error(node: &Node, last_error: String) -> Error {
+    let reason = Sensitive(last_error).to_string();
+    let message = format!(
+        "{} has received changes that it does not apply{}{reason}; choose another replica",
+        node.plan.name,
+        if reason.is_empty() { "" } else { ": " }
+    );
+    Error::conflict(ErrorCode::ReplicaIncomplete, message)
+}
+
 /// Makes the server read-only. Open transactions then fail at commit. If a statement is still
 /// writing after [`LOCK_TIMEOUT`], all client sessions are killed.
 pub(super) async fn make_read_only(node: &Node, session: &mut Session) -> Result<()> {
@@ -213,16 +235,7 @@ pub(super) async fn apply_relay_log(node: &Node, session: &mut Session) -> Resul
         }
         kill_readers_if_stalled(session, &mut progress).await?;
         if field("Slave_SQL_Running") != "Yes" || !wait.tick().await {
-            let reason = Sensitive(field("Last_SQL_Error")).to_string();
-            let message = format!(
-                "{} has received changes that it does not apply{}{reason}",
-                node.plan.name,
-                if reason.is_empty() { "" } else { ": " }
-            );
-            return Err(Error::conflict(
-                ErrorCode::ReplicaIncomplete,
-                format!("{message}; choose another replica"),
-            ));
+            return Err(not_applying_error(node, field("Last_SQL_Error")));
         }
     }
     Ok(())

@@ -212,20 +212,8 @@ impl SnapshotSource for Capture {
             return Err(Error::internal("a backup was finished before its files were read"));
         }
         let mut metadata = self.metadata.clone();
-        let session = &mut self.session;
-        let counted = async {
-            Ok::<_, Error>((
-                counts::count_tables(session).await?,
-                counts::estimate_rows(session).await?,
-            ))
-        };
-        let (tables_after, rows) = self.handle.block_on(counted)?;
-        metadata.memory_tables = self.handle.block_on(counts::memory_tables(session))?;
-        metadata.estimates.extend(rows);
-        metadata.estimates.extend(tables_after.clone());
-        if tables_after == self.tables_before {
-            metadata.exact = tables_after;
-        }
+        let counting = counts::record(&mut self.session, &self.tables_before, &mut metadata);
+        self.handle.block_on(counting)?;
         Ok(metadata)
     }
 

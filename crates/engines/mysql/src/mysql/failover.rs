@@ -10,8 +10,11 @@ use crate::{
     MariaDb,
     connect::{NamedRow, Session, admin_session, admin_session_if_running, literal},
     events,
-    failover::{APPLY_STALL_TIMEOUT, POLL_INTERVAL, kill_readers_if_stalled, make_read_only},
-    role::{Role, is_replica, memory_tables},
+    failover::{
+        APPLY_STALL_TIMEOUT, POLL_INTERVAL, kill_readers_if_stalled, make_read_only,
+        not_applying_error, not_following_error, stop_primary_writes,
+    },
+    role::{Role, is_replica},
     semi_sync::status::resume_if_following,
 };
 use async_trait::async_trait;
@@ -21,7 +24,7 @@ use mainstay_drivers::{
     engine::{ClusterPeer, FailoverControl, Node, SalvagedWal, WritesStopped},
     wait::Wait,
 };
-use mainstay_model::{Error, ErrorCode, Sensitive, node::WalPosition};
+use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use std::{path::Path, time::Duration};
 use tokio::time::Instant;
 
@@ -55,16 +58,8 @@ impl FailoverControl for MySql {
 
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {
         let mut session = admin_session(node).await?;
-        if replica_status(&mut session).await?.is_some() {
-            let message = format!(
-                "{} is not a primary, so it has no writes to stop; check the current state of the cluster",
-                node.plan.name
-            );
-            return Err(Error::conflict(ErrorCode::NotAPrimary, message));
-        }
-        events::record_disabled_or_warn(node).await;
-        memory_tables::before_demotion(&mut session).await?;
-        make_read_only(node, &mut session).await?;
+        let is_following = replica_status(&mut session).await?.is_some();
+        stop_primary_writes(node, &mut session, is_following).await?;
         // The position is read after writes have stopped, so that it includes every acknowledged
         // write.
         Ok(WritesStopped { position: current_position(&mut session).await?, stopped: false })
@@ -94,14 +89,7 @@ impl FailoverControl for MySql {
                 return Ok(());
             }
             if replica_status(&mut session).await?.is_none() {
-                let message = format!(
-                    "{} does not have the writes up to {} and does not follow any more",
-                    node.plan.name, wanted.text
-                );
-                return Err(Error::conflict(
-                    ErrorCode::OtherHistory,
-                    format!("{message}; rebuild it"),
-                ));
+                return Err(not_following_error(node, wanted));
             }
             if !wait.tick().await {
                 let message = format!(
@@ -192,16 +180,7 @@ pub(crate) async fn apply_relay_log(node: &Node, session: &mut Session) -> Resul
         }
         kill_readers_if_stalled(session, &mut progress).await?;
         if field("Slave_SQL_Running") != "Yes" || !wait.tick().await {
-            let reason = Sensitive(field("Last_SQL_Error")).to_string();
-            let message = format!(
-                "{} has received changes that it does not apply{}{reason}",
-                node.plan.name,
-                if reason.is_empty() { "" } else { ": " }
-            );
-            return Err(Error::conflict(
-                ErrorCode::ReplicaIncomplete,
-                format!("{message}; choose another replica"),
-            ));
+            return Err(not_applying_error(node, field("Last_SQL_Error")));
         }
     }
     Ok(())
