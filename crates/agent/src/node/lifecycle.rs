@@ -22,7 +22,6 @@ use crate::{
 use futures::FutureExt;
 use mainstay_drivers::{
     engine::{Exposure, InstalledEngine, Node, NodePlan, ServiceSpec},
-    progress::Progress,
     runtime::{InstanceId, InstanceState, InstanceStatus, StopMode},
 };
 use mainstay_model::{
@@ -625,22 +624,6 @@ impl Agent {
         };
         self.registry.change(&node.plan.id, record_role).await?;
         Ok(observation)
-    }
-
-    /// Starts an instance other than the one that serves the node, and waits until it is ready.
-    pub(crate) async fn start_isolated(
-        &self,
-        node: &Node,
-        id: &InstanceId,
-        service: &ServiceSpec,
-        progress: &Progress,
-    ) -> Result<()> {
-        self.ensure_instance(node, id, service).await?;
-        let awaited = AwaitedInstance {
-            instance: id.clone(),
-            ..AwaitedInstance::for_node(node, service, progress)
-        };
-        self.wait_until(&awaited, is_ready).await.map(drop)
     }
 
     /// Writes the configuration, then starts the process. A running process is not changed.

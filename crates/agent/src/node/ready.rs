@@ -86,6 +86,22 @@ pub(crate) fn is_replicating(observation: &NodeObservation) -> bool {
 }
 
 impl Agent {
+    /// Starts an instance other than the one that serves the node, and waits until it is ready.
+    pub(crate) async fn start_isolated(
+        &self,
+        node: &Node,
+        id: &InstanceId,
+        service: &ServiceSpec,
+        progress: &Progress,
+    ) -> Result<()> {
+        self.ensure_instance(node, id, service).await?;
+        let awaited = AwaitedInstance {
+            instance: id.clone(),
+            ..AwaitedInstance::for_node(node, service, progress)
+        };
+        self.wait_until(&awaited, is_ready).await.map(drop)
+    }
+
     /// Probes the instance until `is_done` is true, and returns that observation.
     pub(crate) async fn wait_until(
         &self,
