@@ -5,7 +5,10 @@ use crate::{
     Actor, App,
     ops::{clusters::attach, submit},
     plan,
-    requests::backups::schedules,
+    requests::{
+        backups::{self, schedules},
+        call::{Call, Plan, Preview, Reply},
+    },
     services::{
         clusters::{
             self, Deployment,
@@ -14,6 +17,7 @@ use crate::{
         hosts::engines,
     },
 };
+use mainstay_api_types as dto;
 use mainstay_drivers::{
     attached::URL_SETTING,
     egress::{EgressPolicy, host_and_port},
@@ -31,24 +35,41 @@ use mainstay_rpc::verbs::CheckAttached;
 use mainstay_store as store;
 use std::collections::BTreeMap;
 
-/// What `cluster attach` was given.
-#[derive(Debug, Clone, Default)]
-pub struct Attachment {
-    pub name: String,
-    pub engine: String,
-    /// The settings of a cluster that is attached already stay, unless they are named. An empty
-    /// value removes one.
-    pub settings: BTreeMap<String, String>,
-    pub login: Option<(String, Secret)>,
-    /// The schedule, if the cluster is new.
-    pub schedule: schedules::SetSchedule,
+pub async fn attach_cluster(call: Call, request: dto::AttachCluster) -> Result<Plan> {
+    if request.user.is_some() != request.password.is_some() {
+        return Err(Error::invalid("user", "give both user and password, or neither"));
+    }
+    let schedule = schedules::wish(request.schedule.clone().unwrap_or_default())?;
+    let entry = engines::get(&call.app, &request.engine).await.ok();
+    let experimental = entry.and_then(|entry| entry.experimental_note());
+    let (topology, is_new) = plan_attach(&call.app, &call.project, request).await?;
+    let cluster = &topology.cluster;
+    let outcome = if is_new { "can be attached" } else { "can get these settings" };
+    let preview = Preview::of::<attach::AttachCluster>(format!(
+        "the {} cluster {} at {} answers and {outcome}",
+        cluster.engine, cluster.name, cluster.read_write
+    ));
+    let effect = async move {
+        let operation = save(&call.app, &call.actor, &topology, is_new, schedule).await?;
+        let cluster = &topology.cluster;
+        call.on("cluster", cluster.id.as_str(), cluster.name.as_str());
+        Ok(Reply::creating(operation, "cluster", cluster.id.as_str()))
+    };
+    Ok(Plan::new(preview, effect).warn(experimental))
+}
+
+/// Returns the steps with which a user restores the backup of an attached cluster.
+pub async fn show_restore_steps(call: Call, id: String) -> Result<dto::RestoreSteps> {
+    let backup = backups::resolve(&call.app, &call.project.id, &id).await?;
+    let steps = backups::restore_steps(&call.app, &backup).await?;
+    Ok(dto::RestoreSteps { backup: backup.id.to_string(), steps })
 }
 
 /// Checks that the cluster answers. Returns the rows as they would be, and whether they are new.
-pub async fn plan_attach(
+async fn plan_attach(
     app: &App,
     project: &Project,
-    attachment: &Attachment,
+    attachment: dto::AttachCluster,
 ) -> Result<(Topology, bool)> {
     let name = ClusterName::parse(&attachment.name)?;
     let (entry, version) =
@@ -77,7 +98,7 @@ pub async fn plan_attach(
         .extend(plan::clusters::settings::validate_and_normalize(&entry, &attachment.settings)?);
     cluster.settings.retain(|_, value| !value.is_empty());
     cluster.read_write = validate_addresses(app, &entry, &cluster.settings).await?;
-    if let Some((user, password)) = attachment.login.clone() {
+    if let Some((user, password)) = attachment.user.zip(attachment.password.map(Secret::new)) {
         topology.accounts.user = Credentials { user, password, database: None };
     }
     app.agent.call(&CheckAttached { plan: topology.primary_plan()? }).await?;
@@ -150,15 +171,14 @@ async fn validate_addresses(
 
 /// Saves the cluster, or its changed settings and login, and starts the operation that registers
 /// it.
-pub async fn attach(
+async fn save(
     app: &App,
     by: &Actor,
-    project: &Project,
-    attachment: Attachment,
-) -> Result<(Topology, OperationId)> {
-    let (topology, is_new) = plan_attach(app, project, &attachment).await?;
-    let Topology { cluster, nodes, accounts, .. } = &topology;
-    let mut schedule = attachment.schedule;
+    topology: &Topology,
+    is_new: bool,
+    mut schedule: schedules::SetSchedule,
+) -> Result<OperationId> {
+    let Topology { cluster, nodes, accounts, .. } = topology;
     let keep_last =
         engines::properties(app, &cluster.engine).await?.and_then(|facts| facts.retention_count);
     let state =
@@ -194,5 +214,5 @@ pub async fn attach(
     let operation = app.runner.submit_in(&mut tx, submit).await?;
     store::commit(tx).await?;
     app.runner.wake();
-    Ok((topology, operation))
+    Ok(operation)
 }

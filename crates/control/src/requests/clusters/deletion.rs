@@ -33,7 +33,7 @@ pub struct Deletion {
 }
 
 /// Fails if the cluster cannot be deleted now, or not in this way.
-pub async fn require_deletable(app: &App, cluster: &Cluster, deletion: &Deletion) -> Result<()> {
+async fn require_deletable(app: &App, cluster: &Cluster, deletion: &Deletion) -> Result<()> {
     require_not_deleted(cluster)?;
     require_unprotected(cluster, "deleted")?;
     if deletion.delete_backups && deletion.keep_backups {

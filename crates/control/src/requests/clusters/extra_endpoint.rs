@@ -2,22 +2,40 @@
 //! such as its management page.
 
 use crate::{
-    Actor, App,
-    ops::clusters::set_extra_endpoint,
-    requests::submit::submit,
+    App,
+    ops::clusters::set_extra_endpoint::{SetExtraEndpoint, State},
+    requests::call::{Call, Plan, Preview},
     services::{
         clusters::{require_managed, require_not_deleted},
         hosts::engines,
     },
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
-    ActionKind, Error, ErrorCode, OperationId, Result, cluster::Cluster, extra_endpoint::node_port,
+    ActionKind, Error, ErrorCode, Result, cluster::Cluster, extra_endpoint::node_port,
 };
 use mainstay_rpc::verbs::FindPort;
 
+pub async fn set_extra_endpoint(
+    call: Call,
+    id: String,
+    request: dto::SetExtraEndpoint,
+) -> Result<Plan> {
+    let cluster = call.unchanged_cluster(&id).await?;
+    let wished_port = plan_port(&call.app, &cluster, request.enabled).await?;
+    let preview = |effect: &str| Preview::in_cluster::<SetExtraEndpoint>(&cluster, effect);
+    let preview = if request.enabled {
+        preview("the extra endpoint will be opened to all clients that the allow-list admits")
+    } else {
+        preview("the extra endpoint and its connections will be closed").hiding(&["find_port"])
+    };
+    let state = State { cluster: cluster.id.clone(), wished_port, before: None, after: None };
+    Ok(Plan::submit::<SetExtraEndpoint>(call, cluster, state, preview))
+}
+
 /// Returns the port that the endpoint should get, or `None` if it is to be off. Fails if the engine
 /// has no extra endpoint, or a node does not serve it yet.
-pub async fn plan_port(app: &App, cluster: &Cluster, enabled: bool) -> Result<Option<u16>> {
+async fn plan_port(app: &App, cluster: &Cluster, enabled: bool) -> Result<Option<u16>> {
     require_not_deleted(cluster)?;
     require_managed(cluster)?;
     if !enabled {
@@ -30,17 +48,6 @@ pub async fn plan_port(app: &App, cluster: &Cluster, enabled: bool) -> Result<Op
     };
     require_nodes_listening(app, cluster, &extra.title).await?;
     Ok(Some(extra.default_port))
-}
-
-/// Starts the operation that opens or closes the endpoint.
-pub async fn set(app: &App, by: &Actor, cluster: &Cluster, enabled: bool) -> Result<OperationId> {
-    let state = set_extra_endpoint::State {
-        cluster: cluster.id.clone(),
-        wished_port: plan_port(app, cluster, enabled).await?,
-        before: None,
-        after: None,
-    };
-    submit::<set_extra_endpoint::SetExtraEndpoint>(app, by, cluster, &state).await
 }
 
 /// Fails if a serving node does not listen on the port behind the extra endpoint. That happens if

@@ -177,3 +177,10 @@ pub fn describe_window(wanted: &MaintenanceWindow) -> String {
         wanted.window, wanted.window.begins.time_zone
     )
 }
+
+/// Parses the window for which one restart, resize or upgrade waits.
+pub(crate) fn read_window(window: &str, time_zone: Option<&str>) -> Result<RecurringWindow> {
+    let zone = time_zone.map_or_else(|| schedules::default_timing().time_zone, Into::into);
+    schedule::find_time_zone(&zone)?;
+    RecurringWindow::parse(window, &zone)
+}

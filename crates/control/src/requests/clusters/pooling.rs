@@ -1,22 +1,37 @@
 //! Connection pooling of a cluster.
 
 use crate::{
-    Actor, App,
-    ops::clusters::set_pooling,
-    requests::submit::submit,
+    App,
+    ops::clusters::set_pooling::{SetPooling, State},
+    requests::call::{Call, Plan, Preview},
     services::clusters::{pooling::with_host_context, require_not_deleted},
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
-    Error, OperationId, Result,
+    Error, Result,
     cluster::Cluster,
     pooling::{DEFAULT_SIZE, MAX_SIZE, PoolMode},
 };
 use mainstay_rpc::verbs::CheckPooler;
 
+pub async fn set_pooling(call: Call, id: String, request: dto::SetPooling) -> Result<Plan> {
+    let cluster = call.unchanged_cluster(&id).await?;
+    let wanted = plan_change(&call.app, &cluster, request.mode, request.size).await?;
+    let preview = |effect: &str| Preview::in_cluster::<SetPooling>(&cluster, effect);
+    let preview = match wanted {
+        Some(_) => preview("a second port of the endpoint will accept pooled connections"),
+        None => {
+            preview("the pooled port and its connections will be closed").hiding(&["find_ports"])
+        }
+    };
+    let state = State { cluster: cluster.id.clone(), wanted, before: None, after: None };
+    Ok(Plan::submit::<SetPooling>(call, cluster, state, preview))
+}
+
 /// Returns the mode and the pool size that the request leads to. Without a mode, pooling is turned
 /// off and the result is `None`. Without a size, the current one or the default applies. Fails
 /// unless every reachable host can run the pooler.
-pub async fn plan_change(
+async fn plan_change(
     app: &App,
     cluster: &Cluster,
     mode: Option<PoolMode>,
@@ -43,20 +58,4 @@ pub async fn plan_change(
             .map_err(|e| with_host_context(app, &host, e))?;
     }
     Ok(Some((mode, size)))
-}
-
-pub async fn set(
-    app: &App,
-    by: &Actor,
-    cluster: &Cluster,
-    mode: Option<PoolMode>,
-    size: Option<u32>,
-) -> Result<OperationId> {
-    let state = set_pooling::State {
-        cluster: cluster.id.clone(),
-        wanted: plan_change(app, cluster, mode, size).await?,
-        before: None,
-        after: None,
-    };
-    submit::<set_pooling::SetPooling>(app, by, cluster, &state).await
 }

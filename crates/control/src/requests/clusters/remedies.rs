@@ -27,9 +27,11 @@ use crate::{
         nodes::safe_to_destroy::Coverage,
     },
     requests::{
+        call::{Call, Reply},
         clusters::{self, ClusterView, start_empty},
         nodes::{self, Removal},
         restores::{self, RestoreRequest},
+        text_fields::optional_text,
     },
     services::{
         backups::offsite,
@@ -38,8 +40,9 @@ use crate::{
     },
 };
 use futures::future::join_all;
+use mainstay_api_types as dto;
 use mainstay_model::{
-    Error, ErrorCode, ErrorKind, OperationId, Result, Time,
+    Error, ErrorCode, ErrorKind, OperationId, Result, Role, Time,
     cluster::{Cluster, ClusterStatus, DesiredState},
     node::{Node, NodeStatus},
     remedy::{Remedy, RemedyAction, RemedyLoss},
@@ -102,47 +105,38 @@ fn is_plain_restore(remedy: &Remedy) -> bool {
     remedy.action == RemedyAction::Restore && remedy.until.is_none()
 }
 
-/// The remedy that a caller has chosen, with the loss that it was shown.
-#[derive(Debug, Clone)]
-pub struct RemedyChoice<'a> {
-    pub action: RemedyAction,
-    pub target: Option<&'a str>,
-    pub loss: RemedyLoss,
-    pub loses_after: Option<Time>,
-}
-
-impl<'a> From<&'a Remedy> for RemedyChoice<'a> {
-    fn from(remedy: &'a Remedy) -> Self {
-        RemedyChoice {
-            action: remedy.known_action(),
-            target: remedy.target.as_deref(),
-            loss: remedy.known_loss(),
-            loses_after: remedy.loses_after,
-        }
-    }
+pub async fn show_repair(call: Call, id: String) -> Result<dto::Repair> {
+    let view = clusters::show(&call.app, &call.cluster(&id).await?).await?;
+    let remedies = find(&call.app, &view).await?;
+    let (status_reason, status_reason_actions, status_reason_times) =
+        optional_text(view.status_reason);
+    Ok(dto::Repair {
+        cluster: view.cluster.name.to_string(),
+        status: view.status.into(),
+        status_reason,
+        status_reason_actions,
+        status_reason_times,
+        remedies,
+    })
 }
 
 /// Probes the nodes again, and performs the remedy. Fails if it is no longer offered, or would lose
-/// more than was announced.
-pub async fn perform(
-    app: &App,
-    by: &Actor,
-    cluster: &Cluster,
-    choice: &RemedyChoice<'_>,
-) -> Result<OperationId> {
+/// more than the caller was shown.
+pub async fn repair_cluster(call: Call, id: String, choice: dto::PerformRemedy) -> Result<Reply> {
+    let app = &call.app;
+    let cluster = call.cluster(&id).await?;
+    call.require(role_for(choice.action))?;
     if !choice.action.is_request() || choice.action == RemedyAction::RemoveHost {
         return Err(Error::invalid(
             "action",
             "this remedy is not a request about the cluster; follow its title or run its command",
         ));
     }
-    let view = clusters::show(app, cluster).await?;
+    let view = clusters::show(app, &cluster).await?;
     let offered = find(app, &view).await?;
     let matching: Vec<_> = offered
         .iter()
-        .filter(|remedy| {
-            remedy.action == choice.action && remedy.target.as_deref() == choice.target
-        })
+        .filter(|remedy| remedy.action == choice.action && remedy.target == choice.target)
         .collect();
     let why = match matching.first() {
         Some(remedy) => {
@@ -154,11 +148,22 @@ pub async fn perform(
         .into_iter()
         .find(|remedy| !remedy.loses_more_than(choice.loss, choice.loses_after));
     match chosen {
-        Some(remedy) => submit(app, by, cluster, remedy).await,
+        Some(remedy) => submit(app, &call.actor, &cluster, remedy).await.map(Reply::started),
         None => Err(Error::conflict(
             ErrorCode::RemedyChanged,
             format!("the state of {} has changed: {why}", cluster.name),
         )),
+    }
+}
+
+/// The role that the action's own route requires.
+fn role_for(action: RemedyAction) -> Role {
+    match action {
+        RemedyAction::Start
+        | RemedyAction::RestartNode
+        | RemedyAction::Retry
+        | RemedyAction::Cancel => Role::Operator,
+        _ => Role::Admin,
     }
 }
 

@@ -2,13 +2,17 @@
 
 use crate::{
     Actor, App,
-    ops::clusters::{configure, resize},
+    ops::clusters::{configure, resize, start_stop::restart::RestartCluster},
     plan::{
         self,
-        clusters::{resize::SizeRequest, sizes},
+        clusters::{
+            resize::{SizeRequest, describe_size},
+            sizes,
+        },
     },
     requests::{
-        clusters::settings,
+        call::{Call, Plan, Preview},
+        clusters::{maintenance_window::read_window, settings},
         submit::{guard_stop, submit},
     },
     services::{
@@ -19,12 +23,12 @@ use crate::{
         hosts::{self, engines},
     },
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
-    Error, ErrorCode, HostId, OperationId, Result,
+    Error, ErrorCode, HostId, OperationId, Result, Role,
     cluster::{Cluster, NodeSize, PlannedMaintenance},
     engine::{EngineConfig, RecommendedSetting},
     size_plan::SizePlan,
-    timing::RecurringWindow,
 };
 use mainstay_operations::Operation;
 use mainstay_rpc::verbs::{CheckSize, MeasureNodes};
@@ -32,27 +36,111 @@ use mainstay_store as store;
 use std::collections::BTreeMap;
 
 pub struct PlannedResize {
-    pub size: SizePlan,
+    size: SizePlan,
     /// `name=value` of the settings that change, for people.
-    pub changes: String,
-    pub needs_restart: bool,
+    changes: String,
+    needs_restart: bool,
     /// Whether the cluster has only one node, so that a restart disconnects its clients.
-    pub is_single: bool,
-    pub warnings: Vec<String>,
+    is_single: bool,
+    warnings: Vec<String>,
     state: resize::State,
 }
 
 impl PlannedResize {
-    /// The names of the steps that have nothing to do.
-    pub fn hidden_steps(&self) -> Vec<&'static str> {
-        resize::Resize.hidden_steps(&self.state)
+    fn preview(&self, cluster: &Cluster) -> Preview {
+        let summary =
+            format!("the nodes of {} will get {}", cluster.name, describe_size(&self.size));
+        let changes = (!self.changes.is_empty())
+            .then(|| format!("settings will follow the size: {}", self.changes));
+        let restarts = match self.needs_restart {
+            true if self.is_single => {
+                "the only node will restart; clients will be disconnected until it is back"
+            }
+            true => {
+                "the nodes will restart one by one; where a replica can take over, clients will wait only for its promotion"
+            }
+            false => "no node will restart",
+        };
+        Preview::of::<resize::Resize>(summary)
+            .hiding(&resize::Resize.hidden_steps(&self.state))
+            .also_all(changes)
+            .also(restarts)
+            .warn(self.warnings.clone())
     }
+}
+
+pub async fn resize_cluster(call: Call, id: String, request: dto::NodeSize) -> Result<Plan> {
+    let cluster = call.unchanged_cluster(&id).await?;
+    let size = choose_size(&call.app, &cluster, request).await?;
+    let planned = plan(&call.app, &cluster, size).await?;
+    let replaced = has_scheduled_resize(&cluster)
+        .then_some("this cancels the resize that waits for its maintenance window");
+    let preview = planned.preview(&cluster).warn(replaced).locking(cluster.id.as_str());
+    Ok(Plan::start(preview, async move { resize(&call.app, &call.actor, &cluster, planned).await }))
+}
+
+/// Schedules a resize for a window, or a restart if there is no size. It replaces what was planned
+/// before.
+pub async fn plan_maintenance(
+    call: Call,
+    id: String,
+    request: dto::PlanMaintenance,
+) -> Result<Plan> {
+    let app = &call.app;
+    let cluster = call.unchanged_cluster(&id).await?;
+    require_admin_for_resize(&call, &cluster, request.size.is_some())?;
+    let window = read_window(&request.window, request.time_zone.as_deref())?;
+    require_running(&cluster)?;
+    let (preview, size) = match request.size {
+        Some(size) => {
+            let planned = plan(app, &cluster, choose_size(app, &cluster, size).await?).await?;
+            (planned.preview(&cluster), Some(planned.size))
+        }
+        None => {
+            let summary =
+                format!("the nodes of {} will restart, one after the other", cluster.name);
+            (Preview::of::<RestartCluster>(summary), None)
+        }
+    };
+    let is_replacing = cluster.setup.maintenance.is_some();
+    let preview = preview
+        .also(format!("it will wait for {}, for {} minutes", window.begins, window.minutes))
+        .warn(is_replacing.then_some("this replaces the restart or resize that is planned now"))
+        .on_cluster(cluster.id.as_str());
+    let requested_by = call.actor.name.clone();
+    let maintenance = PlannedMaintenance { window, size, requested_by, problem: None };
+    Ok(Plan::new(
+        preview,
+        async move { set_maintenance(&call.app, &cluster, Some(maintenance)).await },
+    ))
+}
+
+pub async fn cancel_maintenance(call: Call, id: String) -> Result<()> {
+    let cluster = call.cluster(&id).await?;
+    require_admin_for_resize(&call, &cluster, false)?;
+    if cluster.setup.maintenance.is_none() {
+        let why = format!("cluster {} has no planned restart or resize", cluster.name);
+        return Err(Error::conflict(ErrorCode::NothingPlanned, why));
+    }
+    set_maintenance(&call.app, &cluster, None).await
+}
+
+fn has_scheduled_resize(cluster: &Cluster) -> bool {
+    cluster.setup.maintenance.as_ref().is_some_and(|maintenance| maintenance.size.is_some())
+}
+
+/// Requires the role admin if the request plans a resize (`is_resize`), or if it replaces or
+/// cancels a planned one. An operator may plan and cancel restarts only.
+fn require_admin_for_resize(call: &Call, cluster: &Cluster, is_resize: bool) -> Result<()> {
+    if is_resize || has_scheduled_resize(cluster) { call.require(Role::Admin) } else { Ok(()) }
 }
 
 /// Returns the size plan that the request asks for, based on the offered plans and the cluster's
 /// current one.
-pub async fn choose_size(app: &App, cluster: &Cluster, request: &SizeRequest) -> Result<SizePlan> {
+pub async fn choose_size(app: &App, cluster: &Cluster, request: dto::NodeSize) -> Result<SizePlan> {
     require_running(cluster)?;
+    let dto::NodeSize { plan, cpus, memory_bytes, storage_bytes } = request;
+    let request = SizeRequest { plan, cpus, memory_bytes, storage_bytes };
     request.choose(plans::offered(app).await?.plans, cluster.setup.plan.as_ref())
 }
 
@@ -259,9 +347,9 @@ pub(crate) async fn source_with_plan(app: &App, source: &Cluster, plan: &str) ->
 pub async fn size_for_new_node(
     app: &App,
     cluster: &Cluster,
-    request: &SizeRequest,
+    request: dto::NodeSize,
 ) -> Result<Option<NodeSize>> {
-    if request.is_empty() {
+    if request == dto::NodeSize::default() {
         return Ok(None);
     }
     plan_node_size(app, cluster, choose_size(app, cluster, request).await?).await.map(Some)
@@ -294,35 +382,7 @@ pub(crate) async fn plan_node_size(
     require_data_fits(app, &topology, &own.plan, &with_node.settings_of(&node)).await.map(|()| own)
 }
 
-/// Plans a resize for a window, or a restart if there is no size. It replaces what was planned
-/// before.
-pub async fn plan_maintenance(
-    app: &App,
-    by: &Actor,
-    cluster: &Cluster,
-    window: RecurringWindow,
-    size: Option<SizePlan>,
-) -> Result<()> {
-    require_running(cluster)?;
-    set_maintenance(
-        app,
-        cluster,
-        Some(PlannedMaintenance { window, size, requested_by: by.name.clone(), problem: None }),
-    )
-    .await
-}
-
-pub async fn cancel_maintenance(app: &App, cluster: &Cluster) -> Result<()> {
-    match cluster.setup.maintenance {
-        Some(_) => set_maintenance(app, cluster, None).await,
-        None => Err(Error::conflict(
-            ErrorCode::NothingPlanned,
-            format!("cluster {} has no planned restart or resize", cluster.name),
-        )),
-    }
-}
-
-pub(crate) async fn set_maintenance(
+pub async fn set_maintenance(
     app: &App,
     cluster: &Cluster,
     maintenance: Option<PlannedMaintenance>,

@@ -3,9 +3,11 @@
 use crate::{
     App,
     plan::monitoring::activity::{self, CONNECTIONS_CLOSED, Event, KILLED, OUT_OF_MEMORY},
+    requests::call::Call,
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
-    AuditEntry, Result, Time,
+    AuditEntry, Message, Result, Time,
     cluster::Cluster,
     node::{Crash, Node},
 };
@@ -69,6 +71,29 @@ async fn newest_audit_entries(
     };
     let newest = Paging { limit: MAX_EVENTS as u32, cursor: None };
     Ok(store::audit::list(conn, &filter, &newest).await?.items)
+}
+
+pub async fn show_activity(call: Call, id: String) -> Result<dto::ClusterEvents> {
+    let cluster = call.cluster(&id).await?;
+    if call.actor.copy_scope.is_some() {
+        // The events quote failures, which a limited token must not read.
+        return Ok(dto::ClusterEvents { events: vec![] });
+    }
+    let event = |e: Event| {
+        let Message { text: sentence, actions, times } = e.sentence.with_times();
+        dto::ClusterEvent {
+            at: e.at,
+            noun: e.noun.into(),
+            kind: e.kind,
+            status: e.status,
+            seconds: e.seconds,
+            sentence,
+            actions,
+            times,
+        }
+    };
+    let events = latest(&call.app, &cluster).await?.into_iter().map(event).collect();
+    Ok(dto::ClusterEvents { events })
 }
 
 /// Returns the cluster's latest events, newest first.

@@ -3,68 +3,85 @@
 use crate::{
     App,
     plan::monitoring::connections::{LastDbLogin, lacks_logins, last_login},
-    requests::clusters::tls::require_endpoints,
+    requests::{call::Call, clusters::tls::require_endpoints},
     services::clusters::{gateways, topology},
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
     Error, Result,
     cluster::Cluster,
     connection::{ConnectionOutcome, LoggedConnections, LoggedLogins},
+    open_enum::OpenEnum,
 };
 use std::{collections::BTreeMap, net::IpAddr};
 
 /// The most entries that one request returns.
 const MAX_ENTRIES: u64 = 5_000;
 
-pub struct ConnectionFilter {
-    pub address: Option<IpAddr>,
-    pub only_refused: bool,
-    pub limit: u64,
-}
-
-/// The newest entries come first, each with the name of its host.
-pub struct ClusterLog {
-    pub entries: Vec<(String, LoggedConnections)>,
-    /// `None` if no host records the cluster's logins.
-    pub logins: Option<Vec<(String, LoggedLogins)>>,
-    /// A sentence for each host whose entries or logins are missing.
-    pub warnings: Vec<String>,
-}
-
-pub async fn log(app: &App, cluster: &Cluster, filter: ConnectionFilter) -> Result<ClusterLog> {
-    if !(1..=MAX_ENTRIES).contains(&filter.limit) {
+/// The newest entries come first. There are no `logins` if no host records them.
+pub async fn show_connection_log(call: Call, id: String) -> Result<dto::ConnectionLog> {
+    let cluster = call.cluster(&id).await?;
+    let address = call.query.get("address").map(str::parse::<IpAddr>).transpose();
+    let address = address
+        .map_err(|_| Error::invalid("address", "expected one IP address, such as 192.0.2.7"))?;
+    let only_refused = call.query.is_true("refused");
+    let limit = call.query.number("lines")?.unwrap_or(100);
+    if !(1..=MAX_ENTRIES).contains(&limit) {
         return Err(Error::invalid(
             "lines",
             format!("the number of lines must be 1 to {MAX_ENTRIES}"),
         ));
     }
-    require_endpoints(cluster)?;
-    let (reports, mut warnings) = gateways::connections(app, &cluster.id).await?;
-    let mut entries: Vec<(String, LoggedConnections)> = vec![];
-    let mut logins: Vec<(String, LoggedLogins)> = vec![];
+    require_endpoints(&cluster)?;
+    let (reports, mut warnings) = gateways::connections(&call.app, &cluster.id).await?;
+    let is_wanted = |other: IpAddr| address.is_none_or(|address| address.to_canonical() == other);
+    let mut entries = vec![];
+    let mut logins = vec![];
     let has_logins = reports.iter().any(|(_, report)| report.logins.is_some());
-    for (host, report) in reports {
+    for (host, mut report) in reports {
         if has_logins && lacks_logins(&report) {
             warnings.push(format!("host {host} does not record logins; upgrade Mainstay there"));
         }
-        logins.extend(report.logins.into_iter().flatten().map(|entry| (host.clone(), entry)));
-        entries.extend(report.log.into_iter().map(|entry| (host.clone(), entry)));
+        report.log.retain(|logged| {
+            let is_refused = logged.attempt.outcome != ConnectionOutcome::Accepted;
+            is_wanted(logged.attempt.address) && (is_refused || !only_refused)
+        });
+        entries.extend(report.log.into_iter().map(|logged| connection_entry(&host, logged)));
+        let mut host_logins = report.logins.unwrap_or_default();
+        host_logins.retain(|logged| is_wanted(logged.address) && !only_refused);
+        logins.extend(host_logins.into_iter().map(|logged| login_entry(&host, logged)));
     }
-    entries.retain(|(_, entry)| {
-        filter.address.is_none_or(|address| address.to_canonical() == entry.attempt.address)
-    });
-    entries.retain(|(_, entry)| {
-        !filter.only_refused || entry.attempt.outcome != ConnectionOutcome::Accepted
-    });
-    entries.sort_by_key(|(_, entry)| std::cmp::Reverse(entry.last_at));
-    entries.truncate(filter.limit as usize);
-    logins.retain(|(_, entry)| {
-        !filter.only_refused
-            && filter.address.is_none_or(|address| address.to_canonical() == entry.address)
-    });
-    logins.sort_by_key(|(_, entry)| std::cmp::Reverse(entry.last_at));
-    logins.truncate(filter.limit as usize);
-    Ok(ClusterLog { entries, logins: has_logins.then_some(logins), warnings })
+    entries.sort_by_key(|entry| std::cmp::Reverse(entry.last_at));
+    entries.truncate(limit as usize);
+    logins.sort_by_key(|entry| std::cmp::Reverse(entry.last_at));
+    logins.truncate(limit as usize);
+    Ok(dto::ConnectionLog { entries, logins: has_logins.then_some(logins), warnings })
+}
+
+fn connection_entry(host: &str, logged: LoggedConnections) -> dto::ConnectionEntry {
+    let LoggedConnections { attempt, first_at, last_at, count } = logged;
+    dto::ConnectionEntry {
+        first_at,
+        last_at,
+        count,
+        address: attempt.address.to_string(),
+        endpoint: OpenEnum::Known(attempt.endpoint),
+        host: host.into(),
+        tls: attempt.tls,
+        outcome: attempt.outcome.into(),
+    }
+}
+
+fn login_entry(host: &str, logged: LoggedLogins) -> dto::LoginEntry {
+    dto::LoginEntry {
+        first_at: logged.first_at,
+        last_at: logged.last_at,
+        count: logged.count,
+        user: logged.user,
+        address: logged.address.to_string(),
+        endpoint: OpenEnum::Known(logged.endpoint),
+        host: host.into(),
+    }
 }
 
 /// Returns the last login of each database user, by its name. None is certain while a host does not

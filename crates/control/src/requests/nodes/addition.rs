@@ -7,8 +7,7 @@ use crate::{
         nodes::add_node::{self, AddNode},
     },
     plan::{
-        clusters::resize::{SizeRequest, describe_size},
-        hosts::placement::Placement,
+        clusters::resize::describe_size, hosts::placement::Placement,
         nodes::multi_primary::node_count_warning,
     },
     requests::{
@@ -45,10 +44,7 @@ pub async fn add_node(call: Call, id: String, request: dto::AddNode) -> Result<P
 /// Without a size in the request, the node is like the others.
 async fn add_on_host(call: Call, cluster: Cluster, request: dto::AddNode) -> Result<Plan> {
     let app = &call.app;
-    let dto::NodeSize { plan, cpus, memory_bytes, storage_bytes } =
-        request.size.unwrap_or_default();
-    let wanted = SizeRequest { plan, cpus, memory_bytes, storage_bytes };
-    let size = resize::size_for_new_node(app, &cluster, &wanted).await?;
+    let size = resize::size_for_new_node(app, &cluster, request.size.unwrap_or_default()).await?;
     require_running(&cluster)?;
     require_replication(app, &cluster).await?;
     let mut sized = cluster.clone();

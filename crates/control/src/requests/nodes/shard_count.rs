@@ -3,13 +3,17 @@
 //! the hosts.
 
 use crate::{
-    Actor, App, app,
+    App, app,
     ops::nodes::shards::{convert, reshard},
     plan::{
         self,
         nodes::slot_map::{self, Move},
     },
-    requests::{clusters::settings, submit::submit},
+    requests::{
+        call::{Call, Plan, Preview},
+        clusters::settings,
+        submit::submit,
+    },
     services::{
         clusters::{self, topology::Topology},
         hosts::{engines, placement},
@@ -17,33 +21,84 @@ use crate::{
     },
 };
 use futures::future::join_all;
+use mainstay_api_types as dto;
 use mainstay_model::{
-    Error, ErrorCode, HostId, Message, NodeId, OperationId, Result,
+    Error, ErrorCode, HostId, Message, NodeId, Result,
     cluster::{Cluster, ClusterMode},
     engine::RecommendedSetting,
     shard::HashSlots,
+    text::pluralize,
 };
 use mainstay_rpc::verbs::{CheckConversion, FindLargeKeys};
 use std::collections::BTreeMap;
 
-pub struct PlannedReshard {
+struct PlannedReshard {
     /// Whether the cluster has no shards yet.
-    pub converts: bool,
-    pub slots_to_move: u64,
+    converts: bool,
+    slots_to_move: u64,
     /// An estimate. `None` for a conversion.
-    pub keys_to_move: Option<u64>,
+    keys_to_move: Option<u64>,
     /// The names of the hosts of the new nodes.
-    pub hosts: Vec<String>,
+    hosts: Vec<String>,
     /// The names of the nodes that are deleted.
-    pub removed: Vec<String>,
-    pub warnings: Vec<Message>,
+    removed: Vec<String>,
+    warnings: Vec<Message>,
     state: reshard::State,
     lower_sizes: Vec<RecommendedSetting>,
 }
 
+/// A conversion must be confirmed, as clients that know no shards stop working.
+pub async fn set_shards(call: Call, id: String, request: dto::SetShards) -> Result<Plan> {
+    let cluster = call.unchanged_cluster(&id).await?;
+    let planned = plan(&call.app, &cluster, request.shards).await?;
+    let preview = preview_change(&call.app, &cluster, request.shards, &planned);
+    if !planned.converts {
+        return Ok(Plan::submit::<reshard::Reshard>(call, cluster, planned.state, preview));
+    }
+    let state = convert::State {
+        reshard: planned.state,
+        before: None,
+        lower_sizes: planned.lower_sizes,
+        coverages: Default::default(),
+    };
+    Ok(Plan::start(preview.locking(cluster.id.as_str()), async move {
+        app::require_confirmation(request.confirm.as_deref(), cluster.name.as_str())?;
+        submit::<convert::ConvertToShards>(&call.app, &call.actor, &cluster, &state).await
+    }))
+}
+
+fn preview_change(app: &App, cluster: &Cluster, count: u32, planned: &PlannedReshard) -> Preview {
+    let name = &cluster.name;
+    let shards = pluralize(count, "shard");
+    let slots = pluralize(planned.slots_to_move, "slot");
+    let preview = match planned.converts {
+        true => Preview::of::<convert::ConvertToShards>(format!("cluster {name} will get {shards}, and will lose its read-only endpoint"))
+            .also("its primary will restart, and all connections will be closed; clients without cluster support will then get errors"),
+        false => Preview::of::<reshard::Reshard>(format!("cluster {name} will get {shards}; clients will keep working while {slots} move")),
+    };
+    let preview = match planned.hosts.len() {
+        0 => preview.without(&["reserve", "add_nodes", "ready"]),
+        new if app.agent.is_single_host() => {
+            preview.also(format!("it will get {}", pluralize(new, "new node")))
+        }
+        _ => preview.also(format!("hosts of the new nodes: {}", planned.hosts.join(", "))),
+    };
+    let preview = match planned.removed.is_empty() {
+        true => preview.hiding(&["retire", "forget"]),
+        false => preview.also(format!(
+            "these nodes will be deleted when they have no keys left: {}",
+            planned.removed.join(", ")
+        )),
+    };
+    preview
+        .warn(planned.warnings.clone())
+        .number("slots_to_move", Some(planned.slots_to_move))
+        .number("keys_to_move", planned.keys_to_move)
+}
+
 /// Plans the change to `count` shards: which slots move, where new nodes go, and which nodes are
 /// deleted. Fails unless the cluster serves.
-pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedReshard> {
+async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedReshard> {
     clusters::load_serving_topology(app, cluster).await?;
     let entry = engines::get_supporting_mode(app, &cluster.engine, ClusterMode::Sharded).await?;
     clusters::validate_shard_count(app, count)?;
@@ -184,26 +239,4 @@ async fn require_convertible(app: &App, topology: &Topology) -> Result<()> {
     }
     shards::validate_endpoint_address(cluster.read_write.host.parse().ok())?;
     app.agent.call(&CheckConversion { plan: topology.primary_plan()? }).await.map(drop)
-}
-
-/// Starts the planned change. A conversion must be confirmed, as clients that know no shards stop
-/// working.
-pub async fn set(
-    app: &App,
-    by: &Actor,
-    cluster: &Cluster,
-    planned: PlannedReshard,
-    confirm: Option<&str>,
-) -> Result<OperationId> {
-    if !planned.converts {
-        return submit::<reshard::Reshard>(app, by, cluster, &planned.state).await;
-    }
-    app::require_confirmation(confirm, cluster.name.as_str())?;
-    let state = convert::State {
-        reshard: planned.state,
-        before: None,
-        lower_sizes: planned.lower_sizes,
-        coverages: Default::default(),
-    };
-    submit::<convert::ConvertToShards>(app, by, cluster, &state).await
 }
