@@ -1,9 +1,24 @@
 //! An operation as the API shows it.
 
-use crate::{Actor, requests::text_fields::optional_text};
+use crate::{
+    Actor,
+    requests::{call::Call, text_fields::optional_text},
+};
 use mainstay_api_types as dto;
-use mainstay_model::{ActionKind, Error, ErrorCode, Message};
+use mainstay_model::{ActionKind, ClusterId, Error, ErrorCode, Message};
 use mainstay_operations::{ExecutionStatus, OperationView};
+
+/// Sets the operation as the object for the audit log.
+pub(crate) fn set_audit_object(call: &Call, view: &OperationView) {
+    let name = match &view.cluster {
+        Some(subject) => format!("{} of {subject}", view.kind),
+        None => view.kind.clone(),
+    };
+    match view.cluster_key.as_deref().and_then(ClusterId::parse) {
+        Some(cluster) => call.on_part(&cluster, "operation", view.id.as_str(), &name),
+        None => call.on("operation", view.id.as_str(), &name),
+    }
+}
 
 pub fn operation(view: OperationView) -> dto::Operation {
     let wording = view.title().map(|title| dto::OperationWording {

@@ -6,6 +6,7 @@ mod delta;
 pub mod disaster;
 pub mod extract;
 mod kept_data;
+pub mod kit_document;
 pub mod missing_rows;
 pub mod open;
 pub mod planning;
@@ -15,34 +16,41 @@ pub mod recovery_keys;
 pub mod recovery_kit;
 pub mod recycle_bin;
 pub mod rehearsals;
+pub mod restore;
 pub mod source;
 mod space;
 pub mod stale_database;
 mod steps;
+pub mod undo;
+pub mod view;
 
 pub use planning::{PlannedRestore, plan};
 pub use source::RestoreRequest;
+pub use undo::undo;
 
 use crate::{
     Actor, App, app,
     ops::{
         self,
         backups::first_backup,
-        restores::{fresh_backup, restore_delta, restore_in_place, restore_new, undo_restore},
+        restores::{fresh_backup, restore_delta, restore_in_place, restore_new},
     },
-    plan::{backups::damage, nodes::slot_map},
-    requests::{self, backups::schedules, clusters::protection},
+    plan::nodes::slot_map,
+    requests::{
+        self,
+        backups::schedules,
+        call::{Call, etag},
+        clusters::protection,
+    },
     services::{
         self,
         clusters::data_loss::{self, Disruption, Scope},
         hosts::engines,
         people::projects,
-        restores::replaced_data,
     },
 };
 use mainstay_model::{
-    BackupId, ClusterName, Error, ErrorCode, ErrorKind, OperationId, OptionalExtension, ProjectId,
-    RestoreId, Result,
+    BackupId, ClusterName, Error, ErrorCode, ErrorKind, OperationId, ProjectId, RestoreId, Result,
     backup::BackupStatus,
     cluster::{Cluster, ClusterMode, CopyConfig},
     credentials::Accounts,
@@ -382,151 +390,17 @@ pub async fn resolve(app: &App, project: &ProjectId, id: &str) -> Result<Restore
     if &row.project == project { Ok(row) } else { Err(missing()) }
 }
 
+/// Finds a restore, and sets it as the object for the audit log.
+async fn find(call: &Call, id: &str) -> Result<Restore> {
+    let restore = resolve(&call.app, &call.project.id, id).await?;
+    call.on_part(&restore.target, "restore", restore.id.as_str(), &restore.target_name);
+    Ok(restore)
+}
+
+fn restore_etag(restore: &Restore) -> String {
+    etag(&(&restore.id, restore.status, &restore.previous_label))
+}
+
 pub async fn list(app: &App, filter: &RestoreFilter, paging: &Paging) -> Result<Page<Restore>> {
     store::restores::list(&mut *app.store.read().await?, filter, paging).await
-}
-
-/// Returns to the data that the restore replaced. Undoing it again returns to the restored data.
-pub async fn undo(app: &App, by: &Actor, restore: &Restore) -> Result<OperationId> {
-    if let Some(planned) = plan_undo_by_backup(app, restore).await? {
-        return Ok(start(app, by, &restore.project, planned).await?.1);
-    }
-    let (cluster, state) = plan_undo(app, restore).await?;
-    requests::submit::guard_stop(app, by, &cluster).await?;
-    let to = Some(&state.node).filter(|_| cluster.is_multi_primary());
-    requests::submit::submit_and_redirect::<undo_restore::UndoRestore>(
-        app, by, &cluster, &state, to,
-    )
-    .await
-}
-
-/// Plans the undo of a delta restore, which is a delta restore of its safety backup. The result is
-/// `None` if no backup is kept for an undo.
-pub async fn plan_undo_by_backup(app: &App, restore: &Restore) -> Result<Option<PlannedRestore>> {
-    let is_done = restore.status != RestoreStatus::Running;
-    let is_kept = restore.previous_until.is_some_and(|until| until > app.now());
-    let Some(backup) = restore.previous_backup.as_ref().filter(|_| is_done && is_kept) else {
-        return Ok(None);
-    };
-    let request = RestoreRequest {
-        backup: Some(backup.to_string()),
-        to: Some(restore.target.to_string()),
-        delta: true,
-        undoes: Some(restore.id.clone()),
-        ..Default::default()
-    };
-    let planned = plan(app, &restore.project, &request).await;
-    planned
-        .map(Some)
-        .map_err(|e| e.context(format!("an undo needs a delta restore of backup {backup}")))
-}
-
-/// A sentence about tables that are empty after an undo, as far as the backup of that data names
-/// them.
-pub async fn emptied_tables_warning(app: &App, restore: &Restore) -> Result<Option<String>> {
-    // A second undo returns to the restored data, and the first one to that of the safety backup.
-    let id = if restore.status == RestoreStatus::Undone {
-        Some(&restore.backup)
-    } else {
-        restore.safety_backup.as_ref()
-    };
-    let Some(id) = id else { return Ok(None) };
-    let backup = services::backups::get(app, id).await.optional()?;
-    Ok(backup.and_then(|b| damage::describe_restart_losses(&b.metadata?)))
-}
-
-/// The cluster and the operation that an undo needs, or why the restore cannot be undone.
-pub async fn plan_undo(app: &App, restore: &Restore) -> Result<(Cluster, undo_restore::State)> {
-    let cannot_undo = |why: &str| {
-        Error::conflict(
-            ErrorCode::NothingToUndo,
-            format!("the restore of {} cannot be undone: {why}", restore.target_name),
-        )
-    };
-    if !restore.in_place {
-        return Err(cannot_undo("it created a new cluster; delete that cluster instead"));
-    }
-    let label_and_node = restore.previous_label.clone().zip(restore.previous_node.clone());
-    let backup_hint = restore
-        .safety_backup
-        .as_ref()
-        .map_or(String::new(), |b| format!("; backup {b} was made before the restore"));
-    if restore.status == RestoreStatus::Failed && label_and_node.is_none() {
-        return Err(cannot_undo(&format!("it failed{backup_hint}")));
-    }
-    if restore.skipped_safety_backup {
-        return Err(cannot_undo(
-            "it overwrote the data without a safety backup; restore an earlier backup instead",
-        ));
-    }
-    if restore.status == RestoreStatus::Running {
-        return Err(cannot_undo("it has not ended yet"));
-    }
-    let Some((replaced_label, node)) = label_and_node else {
-        return Err(cannot_undo(&format!("the replaced data is no longer kept{backup_hint}")));
-    };
-    if restore.previous_until.is_some_and(|until| until <= app.now()) {
-        return Err(cannot_undo(&format!("the replaced data is no longer kept{backup_hint}")));
-    }
-    // The replaced data is still kept. It must also fit the cluster as that is now.
-    let cluster = app.cluster(&restore.target).await?;
-    services::clusters::require_running(&cluster)?;
-    if cluster.setup.previous_version.as_ref().is_some_and(|old| old.since > restore.started_at) {
-        return Err(cannot_undo(&format!(
-            "the cluster was upgraded since, or an upgrade was undone{backup_hint}"
-        )));
-    }
-    if cluster.setup.converted_at.is_some_and(|at| at > restore.started_at) {
-        return Err(cannot_undo(&format!("the cluster was sharded since{backup_hint}")));
-    }
-    if cluster.primary.as_ref() != Some(&node) && !cluster.has_own_failover() {
-        return Err(Error::conflict(
-            ErrorCode::PrimaryChanged,
-            "another node was promoted after the restore; promote the restored node first",
-        ));
-    }
-    // With shards or a quorum, the replaced data is on all nodes, so they must be the same ones.
-    let voters = restore.previous_voters.clone();
-    if cluster.is_sharded() || services::nodes::multi_primary::needs_quorum(app, &cluster).await? {
-        let nodes = app.cluster_nodes(&cluster.id).await?;
-        if nodes.len() != voters.len() + 1
-            || !nodes.iter().all(|n| n.id == node || voters.contains(&n.id))
-        {
-            return Err(cannot_undo(&format!(
-                "nodes were added or removed since, and the previous data needs the previous nodes{backup_hint}"
-            )));
-        }
-    }
-    // An abandoned restore may have ended before it set the data aside.
-    let has_switched =
-        restore.status != RestoreStatus::Failed && cluster.setup.interrupted_by.is_none();
-    if has_switched && replaced_data::is_gone(app, &cluster.id, &node, &replaced_label).await? {
-        return Err(cannot_undo(&format!(
-            "the replaced data is not on the node's disk{backup_hint}"
-        )));
-    }
-    // The data is kept for a fixed number of days from when it was replaced.
-    let replaced_at = restore
-        .previous_until
-        .map_or(restore.started_at, |until| until.plus_days(-app.options.replaced_data_days));
-    let returning = services::restores::db_users::users_added_by_undo(
-        app,
-        &cluster.id,
-        &cluster.engine,
-        replaced_at,
-    )
-    .await?;
-    let coverages = Default::default();
-    let raises_revision = engines::has_revisions(app, &cluster.engine).await?;
-    let state = undo_restore::State {
-        cluster: cluster.id.clone(),
-        restore: restore.id.clone(),
-        node,
-        aside: replaced_label,
-        voters,
-        returning,
-        coverages,
-        raises_revision,
-    };
-    Ok((cluster, state))
 }

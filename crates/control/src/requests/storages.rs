@@ -4,59 +4,49 @@
 //! are the results of its single checks. An edition is a numbered generation of the repositories in
 //! one location: each change of the encryption key begins the next one.
 
+pub mod change;
 pub mod contents;
 pub mod deleted;
 pub mod health;
+pub mod input;
 pub mod locations;
+mod lookup;
 pub mod reads;
 pub mod rekey;
-mod repair;
+pub mod repair;
 pub mod retire;
+pub mod view;
 
-pub use locations::{normalize_host_key, normalize_sftp_path};
-pub use rekey::{RekeyPlan, plan as rekey_plan, rekey};
-pub use repair::repair;
+pub use change::{Login, set_limits, set_login};
+pub use input::NewStorage;
 
 use crate::{
-    Actor, App,
+    App,
     plan::storages::{comparison::has_recovered, location},
+    requests::call::{Call, Reply},
     services::{
         backups::{cover::cover_with_first_offsite, damage, own_history, self_backup},
         people::projects,
         storages::{self, CREDENTIALS_SECRET, LOCAL_STORAGE_NAME, comparison, undeletable},
     },
 };
-use mainstay_drivers::storage::{
-    BorgLocation, S3Location, SftpLocation, StorageLocation, StorageReport, StorageSpec,
-};
+use mainstay_api_types as dto;
+use mainstay_drivers::storage::{StorageLocation, StorageReport, StorageSpec};
 use mainstay_model::{
-    ActionKind, Error, ErrorCode, ErrorKind, Message, Name, OptionalExtension, ProjectId, Result,
-    Secret, StorageId,
+    ActionKind, Error, ErrorCode, Message, Name, OptionalExtension, ProjectId, Result, Secret,
+    StorageId,
     backup::{Check, LastHealthCheck},
     cluster::Cluster,
     project::Project,
     storage_limits::StorageLimits,
 };
 use mainstay_operations::Tx;
-use mainstay_rpc::verbs::{CheckStorage, CheckStorageDirectory, LimitStorage};
+use mainstay_rpc::verbs::CheckStorage;
 use mainstay_store as store;
 use mainstay_store::storages::StorageRow;
 
 /// The most backups that an error names.
 const MAX_NAMED_BACKUPS: usize = 5;
-
-/// The options of `storage add`.
-#[derive(Debug, Clone)]
-pub struct NewStorage {
-    pub name: String,
-    pub place: StorageLocation,
-    pub region: Option<String>,
-    /// The password or secret key.
-    pub secret: Option<Secret>,
-    pub limits: StorageLimits,
-    /// Whether the storage survives the loss of this machine. By default its kind decides.
-    pub offsite: Option<bool>,
-}
 
 /// Gives every project its storage `local`, or corrects the directory of that storage.
 pub(crate) async fn ensure_default(app: &App) -> Result<()> {
@@ -108,37 +98,6 @@ pub(crate) async fn insert_local(app: &App, tx: &mut Tx, project: &Project) -> R
     .await
 }
 
-/// Fails if the caller may not use this directory. Administrators may use any directory except
-/// Mainstay's own. Existing storages are not affected.
-pub async fn require_allowed_directory(
-    app: &App,
-    by: &Actor,
-    project: &ProjectId,
-    place: &StorageLocation,
-) -> Result<()> {
-    // Without a path, the storage gets its own directory.
-    let Some(path) = place.directory().filter(|path| !path.as_os_str().is_empty()) else {
-        return Ok(());
-    };
-    locations::validate_directory(locations::address_field(place), path)?;
-    // The directory must be within one of `roots`, and apart from the storages of other projects in
-    // `taken`. For an administrator, both lists stay empty.
-    let mut roots = vec![];
-    let mut taken = vec![];
-    if !by.administrator {
-        let options = &app.options;
-        roots = options.storage_roots.clone();
-        roots.extend(options.default_storage.parent().filter(|_| roots.is_empty()).map(Into::into));
-        for row in app.all_storages().await?.iter().filter(|row| &row.project != project) {
-            taken.extend(location::location_of(row)?.directory().map(Into::into));
-        }
-    }
-    let verb = CheckStorageDirectory { path: path.into(), roots, taken };
-    app.agent.call(&verb).await.map(drop).map_err(|e| {
-        if e.kind == ErrorKind::Invalid { e.with_field(locations::address_field(place)) } else { e }
-    })
-}
-
 /// Validates a place, and returns its specification without saving it.
 pub fn unsaved_spec(new: &NewStorage) -> Result<StorageSpec> {
     locations::validate(&new.place, new.secret.as_ref())?;
@@ -165,7 +124,20 @@ enum StoragePurpose {
     OldBackups,
 }
 
-/// Checks the storage and adds it. An error names the check that failed.
+/// Checks the storage and adds it. An error names the check that failed. By default, the project's
+/// clusters use the storage too if it is the first off-site one.
+pub async fn add_storage(call: Call, request: dto::AddStorage) -> Result<Reply> {
+    let covers_clusters = request.cover.unwrap_or(true);
+    let new = input::chosen(&call, request).await?;
+    let purpose = StoragePurpose::NewBackups;
+    let AddedStorage { row, covered, .. } =
+        check_and_add(&call.app, &call.project.id, new, purpose, covers_clusters).await?;
+    call.on("storage", row.id.as_str(), row.name.as_str());
+    let storage = dto::Storage { covered_clusters: covered, ..view::storage(&row) };
+    Reply::tagged(lookup::storage_etag(&row), storage)
+}
+
+/// Like [`add_storage`], for any directory. No cluster uses the storage yet.
 pub async fn add(
     app: &App,
     project: &ProjectId,
@@ -173,17 +145,6 @@ pub async fn add(
 ) -> Result<(StorageRow, StorageReport)> {
     let added = check_and_add(app, project, new, StoragePurpose::NewBackups, false).await?;
     Ok((added.row, added.report))
-}
-
-/// Like [`add`], but the project's clusters use the storage too if it is the first off-site one.
-/// Returns their names then.
-pub async fn add_and_cover(
-    app: &App,
-    project: &ProjectId,
-    new: NewStorage,
-) -> Result<(StorageRow, Option<Vec<String>>)> {
-    let added = check_and_add(app, project, new, StoragePurpose::NewBackups, true).await?;
-    Ok((added.row, added.covered))
 }
 
 struct AddedStorage {
@@ -309,103 +270,6 @@ fn validate_offsite(place: &StorageLocation, offsite: Option<bool>) -> Result<()
     Ok(())
 }
 
-/// New credentials; `None` changes nothing. The server cannot be changed, so that secrets are never
-/// sent to another one.
-#[derive(Debug, Clone, Default)]
-pub struct Login {
-    pub access_key: Option<String>,
-    pub secret: Option<Secret>,
-    pub ca: Option<String>,
-    pub host_key: Option<String>,
-}
-
-impl Login {
-    /// Returns the location with the new settings, and the new secret if there is one. Fails for a
-    /// setting that this kind of storage does not have.
-    fn apply_to(self, place: StorageLocation) -> Result<(StorageLocation, Option<Secret>)> {
-        let no_such_setting = |field: &str, kind: &str| {
-            Err(Error::invalid(field, format!("a storage of kind {kind} has no setting {field}")))
-        };
-        let place = match place {
-            StorageLocation::S3(_) if self.host_key.is_some() => {
-                return no_such_setting("host_key", "s3");
-            }
-            StorageLocation::S3(_) if self.access_key.is_some() && self.secret.is_none() => {
-                let why = "a new access key needs its secret key";
-                return Err(Error::invalid("secret_key", why).with_code(ErrorCode::SecretRequired));
-            }
-            StorageLocation::S3(at) => StorageLocation::S3(S3Location {
-                access_key: self.access_key.unwrap_or(at.access_key),
-                ca: self.ca.or(at.ca),
-                ..at
-            }),
-            other if self.access_key.is_some() => {
-                return no_such_setting("access_key", other.kind());
-            }
-            other if self.ca.is_some() => return no_such_setting("ca", other.kind()),
-            StorageLocation::Sftp(at) => StorageLocation::Sftp(SftpLocation {
-                host_key: self.host_key.unwrap_or(at.host_key),
-                ..at
-            }),
-            StorageLocation::Borg(at) => StorageLocation::Borg(BorgLocation {
-                host_key: self.host_key.or(at.host_key),
-                ..at
-            }),
-            other => {
-                return no_such_setting(
-                    if self.secret.is_some() { "ssh_key" } else { "host_key" },
-                    other.kind(),
-                );
-            }
-        };
-        Ok((place, self.secret))
-    }
-}
-
-/// Saves new credentials after a check with them has passed.
-pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<StorageRow> {
-    let old = storages::spec_with_credentials(&app.store, row).await?;
-    let (place, secret) = login.apply_to(old.place)?;
-    let secret = secret.or(old.secret);
-    locations::validate(&place, secret.as_ref())?;
-    // A bucket is the same one for every key, and the key has to be replaced when somebody has
-    // emptied it.
-    let holds_backups = old.holds_backups && !matches!(place, StorageLocation::S3(_));
-    let storage = StorageSpec {
-        place: place.clone(),
-        secret: secret.clone(),
-        holds_backups,
-        ..storages::spec_with_credentials(&app.store, row).await?
-    };
-    let mut report = app.agent.call(&CheckStorage { storage }).await?;
-    require_healthy(&place, &report, StoragePurpose::OldBackups)?;
-    report.rows.extend(deleted::last_failed_check(row));
-    let mut tx = app.store.begin_write().await?;
-    let row = store::storages::get(&mut tx, &row.id).await?;
-    let row = StorageRow {
-        place: serde_json::to_value(&place).map_err(Error::internal)?,
-        last_check: Some(health_check_of(app, &report)),
-        ..row
-    };
-    store::storages::update(&mut tx, &row).await?;
-    if let Some(secret) = &secret {
-        store::secrets::put(
-            &mut tx,
-            app.store.sealer(),
-            row.id.as_str(),
-            CREDENTIALS_SECRET,
-            secret,
-        )
-        .await?;
-    }
-    crate::services::restores::kits::note_login_changed(&mut tx, &row.id, app.now()).await?;
-    store::commit(tx).await?;
-    // The check above was only about the credentials. This one also knows which backups the storage
-    // should have.
-    let _recorded = check(app, &row).await;
-    app.storage(&row.id).await
-}
-
 /// Whether a check failed for another reason than a lack of space or damage that new backups avoid.
 pub(crate) fn is_broken(report: &StorageReport) -> bool {
     report
@@ -431,30 +295,6 @@ fn require_healthy(
         .with_code(ErrorCode::StorageUnwell))
 }
 
-/// Sets or removes the region label.
-pub async fn set_region(app: &App, row: &StorageRow, region: Option<String>) -> Result<StorageRow> {
-    change_row(app, row, |row| row.region = region).await
-}
-
-/// Records whether the storage survives the loss of this machine. If that makes it the project's
-/// first off-site storage, the clusters use it too.
-pub async fn set_offsite(app: &App, row: &StorageRow, offsite: bool) -> Result<StorageRow> {
-    validate_offsite(&location::location_of(row)?, Some(offsite))?;
-    if offsite && row.name.as_str() == LOCAL_STORAGE_NAME {
-        let why = "the storage \"local\" is in Mainstay's data directory, so it cannot be off-site; add another storage";
-        return Err(Error::invalid("offsite", why));
-    }
-    let mut tx = app.store.begin_write().await?;
-    let mut row = store::storages::get(&mut tx, &row.id).await?;
-    let was_offsite = location::is_offsite(&row);
-    row.offsite = Some(offsite);
-    store::storages::update(&mut tx, &row).await?;
-    if !was_offsite {
-        cover_with_first_offsite(app, &mut tx, &row).await?;
-    }
-    store::commit(tx).await.map(|()| row)
-}
-
 async fn change_row(
     app: &App,
     row: &StorageRow,
@@ -465,30 +305,6 @@ async fn change_row(
     change(&mut row);
     store::storages::update(&mut tx, &row).await?;
     store::commit(tx).await.map(|()| row)
-}
-
-/// Changes the limits. They also apply to running and waiting backups.
-pub async fn set_limits(
-    app: &App,
-    row: &StorageRow,
-    change: impl FnOnce(StorageLimits) -> StorageLimits,
-) -> Result<StorageRow> {
-    let mut tx = app.store.begin_write().await?;
-    let row = store::storages::get(&mut tx, &row.id).await?;
-    let row = StorageRow { limits: change(row.limits), ..row };
-    validate_limits(&location::location_of(&row)?, &row.limits)?;
-    store::storages::update(&mut tx, &row).await?;
-    store::commit(tx).await?;
-    app.write_queue.set_limit(&row);
-    // If this fails, the agent gets the limits with the next request.
-    if let Err(e) = app
-        .agent
-        .call(&LimitStorage { storage: storages::spec_with_credentials(&app.store, &row).await? })
-        .await
-    {
-        tracing::warn!("running transfers to storage {} keep their previous speed: {e}", row.name);
-    }
-    Ok(row)
 }
 
 /// Adds a storage for existing repositories of another edition: see [`rekey`].
@@ -575,7 +391,20 @@ pub async fn check(app: &App, row: &StorageRow) -> Result<StorageReport> {
     checked
 }
 
-/// What `storage check` does: [`check`], and a comparison of the storage with the records.
+pub async fn check_storage(call: Call, id: String) -> Result<Reply> {
+    let row = lookup::find(&call, &id).await?;
+    let report = check_with_contents(&call.app, &row).await?;
+    let result = dto::StorageCheck {
+        storage: row.name.to_string(),
+        ok: !report.rows.iter().any(Check::failed),
+        rows: report.rows,
+        free_bytes: report.free_bytes,
+        total_bytes: report.total_bytes,
+    };
+    Reply::checked(result.ok, result)
+}
+
+/// Runs [`check`], and compares the storage with the records.
 pub async fn check_with_contents(app: &App, row: &StorageRow) -> Result<StorageReport> {
     let mut report = check(app, row).await?;
     let row = app.storage(&row.id).await?;
@@ -622,6 +451,11 @@ async fn require_no_wal(tx: &mut Tx, row: &StorageRow) -> Result<()> {
         return Ok(());
     };
     Err(Error::conflict(ErrorCode::StorageInUse, why))
+}
+
+pub async fn remove_storage(call: Call, id: String) -> Result<()> {
+    let row = lookup::find_unchanged(&call, &id).await?;
+    remove(&call.app, &row).await
 }
 
 /// Removes the storage. Fails if it has copies of existing backups.

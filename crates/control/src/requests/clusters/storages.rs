@@ -2,8 +2,11 @@
 
 use crate::{
     Actor, App,
-    ops::backups::child_backup,
-    requests::backups::{self, copy_to_storage},
+    ops::backups::{back_up::BackUp, child_backup},
+    requests::{
+        backups::{self, copy_to_storage},
+        call::{Call, Plan, Preview, Reply},
+    },
     services::{
         self,
         backups::{
@@ -13,6 +16,7 @@ use crate::{
         clusters,
     },
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
     BackupId, OperationId, Result,
     backup::{Backup, BackupKind},
@@ -33,13 +37,22 @@ pub async fn set(app: &App, cluster: &Cluster, named: &[String]) -> Result<Clust
     store::commit(tx).await.map(|()| cluster)
 }
 
-/// Finds a storage that the cluster can use.
-pub async fn resolve(app: &App, cluster: &Cluster, storage: &str) -> Result<StorageRow> {
-    clusters::require_not_deleted(cluster)?;
-    let row = services::storages::resolve(app, &cluster.project, storage)
+pub async fn use_storage(call: Call, id: String, request: dto::UseStorage) -> Result<Plan> {
+    let cluster = call.cluster(&id).await?;
+    clusters::require_not_deleted(&cluster)?;
+    let storage = services::storages::resolve(&call.app, &cluster.project, &request.storage)
         .await
         .map_err(|e| e.with_field("storage"))?;
-    services::storages::require_writable(&row).map(|()| row)
+    services::storages::require_writable(&storage)?;
+    let contents = if cluster.pitr.is_some() { "backups and the WAL archive" } else { "backups" };
+    let summary = format!(
+        "the {contents} of cluster {} will also go to storage {}, beginning now",
+        cluster.name, storage.name
+    );
+    Ok(Plan::new(Preview::of::<BackUp>(summary), async move {
+        let (backup, operation) = add(&call.app, &call.actor, &cluster, &storage).await?;
+        Ok(Reply::creating(operation, "backup", backup.as_str()))
+    }))
 }
 
 /// Adds the storage to the list, to the WAL archive and to a schedule, and starts the first backup

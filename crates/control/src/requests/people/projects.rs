@@ -5,10 +5,9 @@ use crate::{
     requests::{
         call::{Call, Reply, Visitor, etag},
         people::lookup,
-        restores::recovery_keys,
         storages,
     },
-    services::restores::recovery_keys::PROJECT_KEY_SECRET,
+    services::restores::recovery_keys::{self, PROJECT_KEY_SECRET},
 };
 use mainstay_api_types as dto;
 use mainstay_model::{Error, Name, ProjectId, Result, Role, Secret, project::Project};

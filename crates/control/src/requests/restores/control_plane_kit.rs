@@ -2,23 +2,67 @@
 //! for administrators only.
 
 use crate::{
-    Actor, App,
+    App,
     plan::storages::location,
-    requests::restores::{
-        recovery_keys,
-        recovery_kit::{self, Kit},
+    requests::{
+        call::{Call, Reply},
+        monitoring::doctor,
+        restores::{
+            kit_document::{self, Kit},
+            recovery_keys, recovery_kit,
+        },
     },
     services::{
-        backups::{control_plane_key, self_backup},
+        backups::{
+            control_plane_key, self_backup,
+            self_backup_timing::{self, StorageCopies},
+        },
         monitoring::alerts,
         people::projects,
     },
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
     ActionKind, Error, ErrorCode, OperationId, Result, Secret, alert::AlertKind, project::Project,
+    secret::parse_recovery_key,
 };
 use mainstay_rpc::verbs::RemoveRepository;
 use mainstay_store as store;
+
+/// Lists the state of Mainstay's own backups in each storage.
+pub async fn list_control_plane_backups(call: Call) -> Result<dto::ControlPlaneBackups> {
+    let items = self_backup_timing::list(&call.app).await?.into_iter().map(backup_view).collect();
+    let kit = doctor::control_plane_kit_facts(&call.app).await?;
+    Ok(dto::ControlPlaneBackups {
+        items,
+        key_saved_at: kit.saved_at,
+        kit_missing_storages: kit.missing_storages(),
+    })
+}
+
+fn backup_view(copies: StorageCopies) -> dto::ControlPlaneBackup {
+    let last = copies.status.last.as_ref();
+    dto::ControlPlaneBackup {
+        storage: copies.storage.name.to_string(),
+        late: copies.is_late,
+        last_at: last.map(|last| last.at),
+        snapshot: last.map(|last| last.snapshot.clone()),
+        data_bytes: last.map(|last| last.data_bytes),
+        tried_at: copies.status.tried_at,
+        error: copies.status.error,
+    }
+}
+
+/// Wakes the task that backs up Mainstay's own data. The reply does not wait for that backup.
+pub async fn back_up_control_plane(call: Call) -> Result<dto::ControlPlaneBackups> {
+    call.app.signals.control_plane_changed.notify_one();
+    list_control_plane_backups(call).await
+}
+
+pub async fn export_control_plane_kit(call: Call) -> Result<dto::RecoveryKit> {
+    let (project, kit) = make(&call.app).await?;
+    Ok(kit_document::control_plane_kit(&project, kit))
+}
 
 /// Returns the kit, and the project whose storages have the backups. It generates the key if there
 /// is none yet.
@@ -27,7 +71,15 @@ pub async fn make(app: &App) -> Result<(Project, Kit)> {
     let key = control_plane_key::load_or_generate(app).await?.key;
     let rows = self_backup::all_storages(app).await?;
     let storages = recovery_kit::current_storage_specs(app, &rows).await?;
-    Ok((project, Kit { made_at: app.now(), key, storages, borg: vec![], by_hand: vec![] }))
+    Ok((project, Kit { made_at: app.now(), key, storages }))
+}
+
+pub async fn confirm_control_plane_kit(
+    call: Call,
+    request: dto::ConfirmControlPlaneKit,
+) -> Result<dto::ControlPlaneBackups> {
+    confirm_saved(&call.app, &parse_recovery_key(&request.key)?).await?;
+    list_control_plane_backups(call).await
 }
 
 /// Records that an administrator has saved this key, and clears the alert. An export alone does not
@@ -56,16 +108,22 @@ pub async fn confirm_saved(app: &App, key: &Secret) -> Result<()> {
 
 /// Replaces the control-plane key. It starts the operation that applies the recovery keys of the
 /// project `default`, which also gives the repositories this key.
-pub async fn rotate_key(app: &App, by: &Actor) -> Result<OperationId> {
+pub async fn rotate_control_plane_key(call: Call) -> Result<Reply> {
+    let app = &call.app;
     let project = projects::resolve(app, projects::DEFAULT).await?;
     let mut tx = app.store.begin_write().await?;
     control_plane_key::replace(app, &mut tx).await?;
-    recovery_keys::submit(app, by, &project, tx).await
+    recovery_keys::submit(app, &call.actor, &project, tx).await.map(Reply::started)
+}
+
+pub async fn delete_earlier_control_plane_backups(call: Call) -> Result<dto::ControlPlaneBackups> {
+    delete_earlier_backups(&call.app).await?;
+    list_control_plane_backups(call).await
 }
 
 /// Deletes the backups that earlier versions made of Mainstay, which the owners of the project
 /// `default` can read. A storage must have a newer backup first, and its key must be saved.
-pub async fn delete_earlier_backups(app: &App) -> Result<()> {
+async fn delete_earlier_backups(app: &App) -> Result<()> {
     if control_plane_key::saved_at(app).await?.is_none() {
         let save = ActionKind::SaveControlPlaneKit.action().with_args("FILE");
         let why = format!("nobody has saved the key of the newer backups; first run {save}");

@@ -1,13 +1,15 @@
 //! Restores one table, or some keys, from a backup or a point in time into a running cluster.
 
 use crate::{
-    Actor, App, app,
-    ops::restores::extract,
+    App,
+    app::require_confirmation,
+    ops::restores::extract::{self, Extract},
     requests::{
         self,
+        call::{Call, Plan, Preview},
         restores::{
             planning::require_engine_for_rows,
-            source::{self, RestoreRequest, Source},
+            source::{self, RestoreRequest, Source, time_warning},
             space::require_space,
         },
         submit::submit,
@@ -17,42 +19,15 @@ use crate::{
         hosts::{self, engines},
     },
 };
+use mainstay_api_types as dto;
 use mainstay_drivers::{extract::ExtractSpec, storage::REFLINK_KIND};
 use mainstay_model::{
-    Error, ErrorCode, HostId, NodeId, OperationId, ProjectId, Result, StorageId, Time,
-    backup::Backup, cluster::Cluster,
+    Error, ErrorCode, HostId, NodeId, ProjectId, Result, StorageId, Time, backup::Backup,
+    cluster::Cluster,
 };
+use mainstay_operations::Operation;
 use mainstay_rpc::verbs::CheckExtract;
 use mainstay_store as store;
-
-#[derive(Debug, Clone, Default)]
-pub struct ExtractRequest {
-    /// The backup or the point in time, the storage, and the cluster in `to`.
-    pub source: RestoreRequest,
-    pub database: Option<String>,
-    /// The table, or a pattern of keys; `None` is the whole database.
-    pub name: Option<String>,
-    /// The name that the restored data gets in the target.
-    pub rename: Option<String>,
-    /// Whether existing data of that name is replaced.
-    pub replace: bool,
-    /// Whether only the keys that the target lacks are restored.
-    pub missing_keys: bool,
-}
-
-/// A request that was checked.
-pub struct Extraction {
-    pub target: Cluster,
-    pub state: extract::State,
-    /// The time of the copied data.
-    pub recovery_point: Time,
-    /// The number of rows to copy, if the backup's metadata tells it.
-    pub rows: Option<u64>,
-    /// How long the last restore test took.
-    pub seconds: Option<f64>,
-    /// Whether the name of the part is a pattern of keys, as the engine has no tables.
-    pub is_keys: bool,
-}
 
 /// Fails if the engine cannot restore parts, before anything is restored for nothing.
 pub(super) async fn require_extract_support(app: &App, engine: &str) -> Result<()> {
@@ -138,22 +113,31 @@ pub(super) async fn find_transfer(
     })
 }
 
-/// Checks that the part can be restored into the target, and returns the operation's state with the
-/// estimates. The backup is restored into a temporary instance on the host of the target's primary,
-/// and the part is copied from there.
-pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> Result<Extraction> {
+/// Copies one table, some keys or a database from a backup into a running cluster. The backup is
+/// restored into a temporary instance on the host of the target's primary, and the part is copied
+/// from there. A replacement has to be confirmed with the cluster's name.
+pub async fn extract_table(call: Call, request: dto::ExtractRequest) -> Result<Plan> {
+    let app = &call.app;
     if request.missing_keys && request.replace {
         let message = "existing keys are either kept or replaced; choose one";
         return Err(Error::invalid("missing_keys", message));
     }
-    let transfer = find_transfer(app, project, &request.source).await?;
+    let source = RestoreRequest {
+        backup: request.backup,
+        until: request.until,
+        from_cluster: request.from_cluster,
+        to: Some(request.to),
+        storage: request.storage,
+        ..RestoreRequest::default()
+    };
+    let transfer = find_transfer(app, &call.project.id, &source).await?;
     transfer.require_space(app).await?;
     let Transfer { target, backup, storage, until, host, .. } = transfer;
     let node = NodeId::new();
     let part = ExtractSpec {
-        database: request.database.clone(),
-        name: request.name.clone(),
-        rename: request.rename.clone(),
+        database: request.database,
+        name: request.name,
+        rename: request.rename,
         replace: request.replace,
         missing_keys: request.missing_keys,
         stage: format!("mainstay_{node}"),
@@ -163,42 +147,78 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
     let check =
         CheckExtract { target: primary, facts, part: part.clone(), replays: until.is_some() };
     let rows = app.agent.call(&check).await?;
+    let state = extract::State {
+        backup: backup.id.clone(),
+        version: backup.engine_version.clone(),
+        storage,
+        until,
+        node,
+        host,
+        target: target.id.clone(),
+        part,
+        copied: None,
+        restored: None,
+    };
+    let preview = call.preview(preview_extraction(app, &target, &backup, &state, rows)).await?;
+    let precision_warning = time_warning(app, &target.engine, &source).await;
+    let confirm = request.confirm;
+    let plan = Plan::start(preview, async move {
+        if state.part.replace {
+            require_confirmation(confirm.as_deref(), target.name.as_str())?;
+        }
+        let operation = submit::<Extract>(&call.app, &call.actor, &target, &state).await?;
+        call.on("cluster", target.id.as_str(), target.name.as_str());
+        Ok(operation)
+    });
+    Ok(plan.warn(precision_warning))
+}
+
+/// `rows` is the number of rows to copy, if the backup's metadata tells it.
+async fn preview_extraction(
+    app: &App,
+    target: &Cluster,
+    backup: &Backup,
+    state: &extract::State,
+    rows: Option<u64>,
+) -> Result<Preview> {
     let tested =
         store::restore_test_results::last_passed(&mut *app.store.read().await?, &backup.cluster)
             .await?;
+    let seconds = tested.and_then(|test| test.seconds);
+    // An engine without tables has keys, and the name of the part is a pattern of them.
     let engine = engines::get(app, &target.engine).await?;
-    Ok(Extraction {
-        is_keys: !engine.capabilities.iter().any(|c| c == "databases"),
-        recovery_point: until.unwrap_or(backup.data_as_of()),
-        rows,
-        seconds: tested.and_then(|t| t.seconds),
-        state: extract::State {
-            backup: backup.id,
-            version: backup.engine_version,
-            storage,
-            until,
-            node,
-            host,
-            target: target.id.clone(),
-            part,
-            copied: None,
-            restored: None,
-        },
-        target,
-    })
-}
-
-/// Starts the extraction. A replacement has to be confirmed with the cluster's name.
-pub async fn run(
-    app: &App,
-    by: &Actor,
-    project: &ProjectId,
-    request: &ExtractRequest,
-) -> Result<(Cluster, OperationId)> {
-    let Extraction { target, state, .. } = plan(app, project, request).await?;
-    if request.replace {
-        app::require_confirmation(request.source.confirm.as_deref(), target.name.as_str())?;
-    }
-    let operation = submit::<extract::Extract>(app, by, &target, &state).await?;
-    Ok((target, operation))
+    let is_keys = !engine.capabilities.iter().any(|c| c == "databases");
+    let recovery_point = state.until.unwrap_or(backup.data_as_of());
+    let part = &state.part;
+    let object_name = part.name.as_deref().or(part.database.as_deref()).unwrap_or("the database");
+    let name = part.rename.as_deref().unwrap_or(object_name);
+    let matching = if is_keys { "the keys that match " } else { "" };
+    let existing = if part.missing_keys {
+        "; keys that exist keep their values"
+    } else if is_keys && !part.replace {
+        "; if one of them exists in the cluster, nothing is copied"
+    } else {
+        ""
+    };
+    let summary = format!(
+        "cluster {} will get a copy of {matching}{object_name} from backup {}, as of {recovery_point}{existing}",
+        target.name, state.backup
+    );
+    let loss_warning = part.replace.then(|| {
+        let subject = if is_keys { "one of these keys" } else { name };
+        format!(
+            "if {subject} exists in {}, it will be replaced, and its data will be lost",
+            target.name
+        )
+    });
+    // A pattern does not claim that certain keys exist, and the result counts those that matched.
+    let unknown = (rows.is_none() && !is_keys)
+        .then(|| format!("not checked: whether the backup has {object_name}, and whether it can be copied; that shows once the backup is read"));
+    Ok(Preview::of::<Extract>(summary)
+        .hiding(&Extract.hidden_steps(state))
+        .warn(loss_warning)
+        .warn(unknown)
+        .number("rows", rows)
+        .number("seconds", seconds.map(|seconds| seconds.ceil() as u64))
+        .locking(target.id.as_str()))
 }

@@ -3,16 +3,20 @@
 use crate::{
     Actor, App,
     ops::{restores::open_backup, submit},
-    requests::restores::{
-        extract::{find_transfer, require_extract_support, supports_partial_restore},
-        source::{self, RestoreRequest, Source},
-        space::require_space,
+    requests::{
+        call::{Call, Plan, Preview, Reply},
+        operation_view::set_audit_object,
+        restores::{
+            extract::{find_transfer, require_extract_support, supports_partial_restore},
+            source::{self, RestoreRequest, Source, time_warning},
+            space::require_space,
+        },
     },
     services::clusters::topology,
 };
 use futures::StreamExt;
-pub use mainstay_drivers::partial::RestoreSubset;
-use mainstay_drivers::{engine::NodePlan, storage::REFLINK_KIND};
+use mainstay_api_types as dto;
+use mainstay_drivers::{engine::NodePlan, partial::RestoreSubset, storage::REFLINK_KIND};
 use mainstay_model::{
     Error, ErrorCode, ErrorKind, HostId, OperationId, OptionalExtension, ProjectId, Result,
     backup_contents::{BackupContents, ExportFormat},
@@ -27,10 +31,31 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How long a backup stays open.
-pub const OPEN_SECONDS: u64 = 30 * 60;
+const OPEN_SECONDS: u64 = 30 * 60;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a request waits for an instance that is starting. Proxies often give up after a minute.
 const START_TIMEOUT: Duration = Duration::from_secs(50);
+
+pub async fn open_backup(call: Call, request: dto::OpenBackup) -> Result<Plan> {
+    let dto::OpenBackup { backup, until, from_cluster, storage, table, more_tables, to, database } =
+        request;
+    let tables: Vec<String> = table.into_iter().chain(more_tables).collect();
+    if tables.is_empty() && database.is_some() {
+        return Err(Error::invalid("database", "choose a table of this database, or give neither"));
+    }
+    let subset = (!tables.is_empty()).then(|| RestoreSubset::new(database, tables));
+    let source =
+        RestoreRequest { backup, until, from_cluster, to, storage, ..RestoreRequest::default() };
+    let (cluster, state) = plan(&call.app, &call.project.id, &source, subset, OPEN_SECONDS).await?;
+    let moment = state.until.map(|until| format!(", as of {until}")).unwrap_or_default();
+    let summary = format!("backup {} will be opened{moment}", state.backup);
+    Ok(Plan::new(Preview::of::<open_backup::OpenBackup>(summary), async move {
+        let operation = open(&call.app, &call.actor, &cluster, &state).await?;
+        call.on("cluster", cluster.id.as_str(), cluster.name.as_str());
+        let precision_warning = time_warning(&call.app, &cluster.engine, &source).await;
+        Ok(Reply::started(operation).warn(precision_warning))
+    }))
+}
 
 /// Checks that the backup, or only `subset` of it, can be opened. Returns the cluster whose accounts
 /// the temporary instance gets, and the operation's state. With a cluster in `to`, the backup is
@@ -95,29 +120,43 @@ pub async fn plan(
     Ok((cluster, state))
 }
 
-/// Starts the operation that restores the backup into a temporary instance, and keeps that open for
-/// `seconds`. Returns the cluster of [`plan`], and the operation.
+/// Starts the operation that restores the backup into a temporary instance, and keeps that open.
 pub async fn open(
     app: &App,
     by: &Actor,
-    project: &ProjectId,
-    request: &RestoreRequest,
-    subset: Option<RestoreSubset>,
-    seconds: u64,
-) -> Result<(Cluster, OperationId)> {
-    let (cluster, state) = plan(app, project, request, subset, seconds).await?;
-    let submit = submit::submission::<open_backup::OpenBackup>(
-        &state,
-        Some(submit::subject(&cluster)),
-        LockMode::None,
-        &by.name,
-    )?;
-    Ok((cluster, app.runner.submit(submit).await?))
+    cluster: &Cluster,
+    state: &open_backup::State,
+) -> Result<OperationId> {
+    let subject = Some(submit::subject(cluster));
+    let submit =
+        submit::submission::<open_backup::OpenBackup>(state, subject, LockMode::None, &by.name)?;
+    app.runner.submit(submit).await
+}
+
+pub async fn show_backup_contents(call: Call, id: String) -> Result<BackupContents> {
+    let opened = find_opened(&call.app, &call.project.id, &id, call.query.get("database")).await?;
+    opened.contents(&call.app).await
+}
+
+pub async fn query_backup(
+    call: Call,
+    id: String,
+    request: dto::QueryBackup,
+) -> Result<dto::QueryResult> {
+    let opened = find_audited(&call, &id, request.database.as_deref()).await?;
+    Ok(dto::QueryResult { text: opened.query(&call.app, request.query).await? })
+}
+
+/// Like [`find_opened`], and sets the operation as the object for the audit log.
+pub async fn find_audited(call: &Call, id: &str, database: Option<&str>) -> Result<OpenedDatabase> {
+    let opened = find_opened(&call.app, &call.project.id, id, database).await?;
+    set_audit_object(call, &call.app.runner.get(&opened.operation).await?);
+    Ok(opened)
 }
 
 /// An opened backup, in one of its databases.
 pub struct OpenedDatabase {
-    pub operation: OperationId,
+    operation: OperationId,
     host: Option<HostId>,
     plan: NodePlan,
     label: String,

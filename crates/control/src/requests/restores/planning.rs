@@ -155,11 +155,6 @@ pub async fn plan(
 }
 
 impl PlannedRestore {
-    /// The ID of the existing cluster whose data is replaced.
-    pub fn target_id(&self) -> Option<&str> {
-        self.target.as_ref().map(|cluster| cluster.id.as_str())
-    }
-
     /// Whether the restore waits for the first backup of a new cluster.
     pub fn has_first_backup(&self, app: &App) -> bool {
         let progress = first_backup::Progress::after_restore(app, self.backup.data_bytes);

@@ -13,12 +13,16 @@ use crate::{
     },
     plan::{
         backups::suspicious,
-        storages::{
-            deletions::{self, Incident},
-            location,
-        },
+        storages::{deletions, location},
     },
-    requests::{self, backups::schedules, clusters::protection, restores, storages::NewStorage},
+    requests::{
+        self,
+        backups::schedules,
+        call::{Call, Plan, Preview, Reply},
+        clusters::protection,
+        restores::{self, view},
+        storages::{NewStorage, deleted::parse_past_time, input},
+    },
     services::{
         self, clusters,
         hosts::engines,
@@ -26,6 +30,7 @@ use crate::{
         restores::recovery_keys::{self, RESTORE_KEY_SECRET},
     },
 };
+use mainstay_api_types as dto;
 use mainstay_drivers::storage::{
     DiscoveredRepository, RepositoryContent, StorageLocation, StorageSpec, check_later_editions,
     describe_unopened,
@@ -33,10 +38,13 @@ use mainstay_drivers::storage::{
 use mainstay_model::{
     BackupId, ClusterName, Error, ErrorCode, OperationId, OptionalExtension, ProjectId, Result,
     Secret, StorageId, Time,
+    amount::approximate_size,
     cluster::{Cluster, ClusterMode},
     control_plane_key,
     error::sanitize,
-    restore::Restore,
+    restore::{Restore, is_latest},
+    secret::parse_recovery_key,
+    text::pluralize,
 };
 use mainstay_operations::{ExecutionStatus, LockMode, Operation, OperationFilter};
 use mainstay_rpc::verbs::{DiscoverStorage, FindDeletions};
@@ -53,6 +61,35 @@ pub enum RecoverySource {
 }
 
 impl RecoverySource {
+    /// Returns where to search for backups: a `storage` of the project, or another location
+    /// (`place`). With a time in `as_of`, it is as it was then, which needs a bucket with versioning.
+    async fn resolve(
+        call: &Call,
+        storage: Option<String>,
+        place: Option<dto::AddStorage>,
+        as_of: Option<String>,
+    ) -> Result<RecoverySource> {
+        let app = &call.app;
+        let source = match (storage, place) {
+            (Some(name), None) => {
+                let row = services::storages::resolve(app, &call.project.id, &name).await;
+                RecoverySource::Storage(Box::new(row.map_err(|e| e.with_field("storage"))?))
+            }
+            (None, Some(place)) => {
+                RecoverySource::Place(Box::new(input::chosen(call, place).await?))
+            }
+            _ => {
+                let why =
+                    "set either storage (a storage of the project) or place (another location)";
+                return Err(Error::invalid("storage", why));
+            }
+        };
+        match as_of {
+            Some(time) => source.as_of(app, parse_past_time(&time, app.now())?).await,
+            None => Ok(source),
+        }
+    }
+
     /// The place as it was at that time. It becomes a read-only storage of its own.
     pub async fn as_of(self, app: &App, time: Time) -> Result<RecoverySource> {
         let new = match self {
@@ -103,6 +140,83 @@ pub struct Request {
     pub use_installed: bool,
 }
 
+/// Lists the times at which backups in a bucket were deleted or overwritten, newest first.
+pub async fn look_for_deletions(
+    call: Call,
+    request: dto::LookForDeletions,
+) -> Result<dto::StorageDeletions> {
+    let from = RecoverySource::resolve(&call, request.storage, request.place, None).await?;
+    let search = FindDeletions { storage: from.spec(&call.app).await?, expected: None };
+    let found = call.app.agent.call(&search).await?.unwrap_or_default();
+    let items = deletions::incidents(found)
+        .into_iter()
+        .map(|incident| dto::StorageDeletion { as_of: incident.as_of, detail: incident.detail })
+        .collect();
+    Ok(dto::StorageDeletions { items })
+}
+
+pub async fn look_for_backups(
+    call: Call,
+    request: dto::LookForBackups,
+) -> Result<dto::FoundRepositories> {
+    let from =
+        RecoverySource::resolve(&call, request.storage, request.place, request.as_of).await?;
+    let repositories = list(&call.app, &from, &parse_recovery_key(&request.key)?).await?;
+    Ok(dto::FoundRepositories { items: repositories.into_iter().map(view::found).collect() })
+}
+
+pub async fn recover_cluster(call: Call, request: dto::Recover) -> Result<Plan> {
+    let request = Request {
+        from: RecoverySource::resolve(&call, request.storage, request.place, request.as_of).await?,
+        key: parse_recovery_key(&request.key)?,
+        cluster: request.cluster,
+        backup: request.backup.filter(|backup| !is_latest(backup)),
+        replays_wal: request.replay_wal,
+        name: request.name,
+        use_installed: request.use_installed,
+    };
+    let preview = call.preview(preview_recovery(&call.app, &request)).await?;
+    Ok(Plan::new(preview, async move {
+        let (restore, operation) =
+            recover(&call.app, &call.actor, &call.project.id, request).await?;
+        call.on("cluster", restore.target.as_str(), &restore.target_name);
+        Ok(Reply::creating(operation, "restore", restore.id.as_str()))
+    }))
+}
+
+/// Names the chosen backup, and warns if its engine must be installed first.
+async fn preview_recovery(app: &App, request: &Request) -> Result<Preview> {
+    let discovered = list(app, &request.from, &request.key).await?;
+    let (repository, backup) = choose(&discovered, &request.cluster, request.backup.as_deref())?;
+    let name = request.name.as_deref().unwrap_or(&repository.name);
+    let summary = format!(
+        "backup {} of {}, made {}, will be restored to a new cluster {name}",
+        backup.backup, repository.name, backup.created_at
+    );
+    let readable = repository.backups.iter().filter(|backup| backup.error.is_none()).count();
+    let import_note =
+        format!("{} of that cluster will be added to the project", pluralize(readable, "backup"));
+    if !request.use_installed {
+        services::hosts::found_builds::learn_from_backup(app, &backup.facts).await?;
+    }
+    let version = backup.facts.pinned_version();
+    let mode = ClusterMode::Single;
+    let chosen =
+        engines::choose_for_data(app, &backup.facts.engine, &version, mode, request.use_installed);
+    // A missing engine is only a warning if Mainstay can offer to install it.
+    let offer = match chosen.await {
+        Ok(_) => None,
+        Err(e) => Some(e.install.clone().ok_or(e)?),
+    };
+    let install_warning = offer.map(|offer| {
+        let size = approximate_size(offer.download_bytes());
+        format!("{} must be installed first: {size} to download", offer.label())
+    });
+    Ok(Preview::of::<recover_cluster::RecoverCluster>(summary)
+        .also(import_note)
+        .warn(install_warning))
+}
+
 /// Lists the backups in the place. Nothing is saved.
 pub async fn list(
     app: &App,
@@ -110,16 +224,6 @@ pub async fn list(
     key: &Secret,
 ) -> Result<Vec<DiscoveredRepository>> {
     app.agent.call(&DiscoverStorage { storage: from.spec(app).await?, recovery: key.clone() }).await
-}
-
-/// Returns the deletions and overwrites in the place, newest first.
-pub async fn list_incidents(app: &App, from: &RecoverySource) -> Result<Vec<Incident>> {
-    Ok(deletions::incidents(
-        app.agent
-            .call(&FindDeletions { storage: from.spec(app).await?, expected: None })
-            .await?
-            .unwrap_or_default(),
-    ))
 }
 
 /// Returns the project's storage with this location and edition, and adds one if there is none.

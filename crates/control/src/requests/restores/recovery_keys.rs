@@ -9,13 +9,18 @@
 use crate::{
     Actor, App,
     ops::{restores::set_recovery_keys, submit},
+    requests::{
+        call::{Call, Reply},
+        monitoring::doctor,
+        people::{lookup::project_in_path, projects},
+    },
     services::restores::recovery_keys::{
-        self, AdditionalKey, DEFAULT_KEY_NAME, PROJECT_KEY_SECRET,
+        self, AdditionalKey, DEFAULT_KEY_NAME, PROJECT_KEY_SECRET, new_key,
     },
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
-    ActionKind, Error, ErrorCode, Name, OperationId, ProjectId, Result, Secret, Time,
-    project::Project,
+    ActionKind, Error, ErrorCode, Name, OperationId, ProjectId, Result, Time, project::Project,
 };
 use mainstay_operations::{LockMode, Submission, Tx};
 use mainstay_store as store;
@@ -30,17 +35,6 @@ pub struct KeyCheckResult {
     pub at: Time,
     pub ok: bool,
     pub detail: String,
-}
-
-/// A project's keys without their secrets.
-#[derive(Debug, Clone, PartialEq)]
-pub struct KeysView {
-    /// The name of each key, and when it was added. The first key has no time, as it comes with the
-    /// project.
-    pub names: Vec<(String, Option<Time>)>,
-    /// Whether all repositories have exactly these keys.
-    pub in_place: bool,
-    pub checked: Option<KeyCheckResult>,
 }
 
 fn check_result_key(project: &ProjectId) -> String {
@@ -67,19 +61,45 @@ pub(crate) async fn changed_at(
         .and_then(Time::parse))
 }
 
-pub async fn view(app: &App, project: &ProjectId) -> Result<KeysView> {
+/// Returns the secret of the first key, and records that it was exported.
+pub async fn export_recovery_key(call: Call, _project: String) -> Result<dto::RecoveryKey> {
+    let project = project_in_path(&call);
+    let key = projects::recovery_key(&call.app, &project.id).await?;
+    mark_exported(&call.app, &project.id).await?;
+    Ok(dto::RecoveryKey { project: project.name.to_string(), key: key.reveal().into() })
+}
+
+pub(super) async fn mark_exported(app: &App, project: &ProjectId) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    store::kv::put(&mut tx, &projects::export_marker_key(project), &app.now().to_string()).await?;
+    store::commit(tx).await
+}
+
+/// Lists the names of the keys, without their secrets.
+pub async fn list_recovery_keys(call: Call, _project: String) -> Result<dto::RecoveryKeys> {
+    let app = &call.app;
+    let project = &project_in_path(&call).id;
     let in_place = are_keys_applied(app, project).await?;
-    let mut conn = app.store.read().await?;
-    let named = recovery_keys::additional_keys(&mut conn, project)
-        .await?
-        .into_iter()
-        .map(|n| (n.name.to_string(), Some(n.created_at)));
-    let checked = store::kv::get(&mut conn, &check_result_key(project)).await?;
-    Ok(KeysView {
-        names: std::iter::once((DEFAULT_KEY_NAME.to_string(), None)).chain(named).collect(),
+    let additional = recovery_keys::additional_keys(&mut *app.store.read().await?, project).await?;
+    let check = last_check(app, project).await?;
+    let kit = doctor::project_kit_facts(app, project).await?;
+    // The first key has no time, as it comes with the project.
+    let mut items = vec![dto::NamedKey { name: DEFAULT_KEY_NAME.into(), created_at: None }];
+    for key in additional {
+        items.push(dto::NamedKey { name: key.name.to_string(), created_at: Some(key.created_at) });
+    }
+    Ok(dto::RecoveryKeys {
+        kit_saved_at: kit.saved_at,
+        kit_missing_storages: kit.missing_storages(),
+        items,
         in_place,
-        checked: checked.and_then(|text| serde_json::from_str(&text).ok()),
+        check: check.map(|KeyCheckResult { at, ok, detail }| dto::RecoveryCheck { at, ok, detail }),
     })
+}
+
+pub(crate) async fn last_check(app: &App, project: &ProjectId) -> Result<Option<KeyCheckResult>> {
+    let stored = app.stored_value(&check_result_key(project)).await?;
+    Ok(stored.and_then(|text| serde_json::from_str(&text).ok()))
 }
 
 pub async fn record_check(app: &App, project: &ProjectId, checked: &KeyCheckResult) -> Result<()> {
@@ -109,13 +129,14 @@ async fn mark_pending(tx: &mut Tx, project: &ProjectId) -> Result<()> {
 }
 
 /// Adds a key. Its secret is shown only now.
-pub async fn add(
-    app: &App,
-    by: &Actor,
-    project: &Project,
-    name: &str,
-) -> Result<(Secret, OperationId)> {
-    let name = Name::parse(name)?;
+pub async fn add_recovery_key(
+    call: Call,
+    _project: String,
+    request: dto::AddRecoveryKey,
+) -> Result<dto::RecoveryKeyMade> {
+    let app = &call.app;
+    let project = project_in_path(&call);
+    let name = Name::parse(&request.name)?;
     let taken = || {
         Error::conflict(
             ErrorCode::NameTaken,
@@ -149,20 +170,36 @@ pub async fn add(
     .await?;
     named.push(AdditionalKey { name, created_at: app.now() });
     save_key_list(&mut tx, &project.id, &named).await?;
-    Ok((key, submit(app, by, project, tx).await?))
+    let operation = submit(app, &call.actor, project, tx).await?;
+    Ok(dto::RecoveryKeyMade {
+        project: project.name.to_string(),
+        name: request.name,
+        key: key.reveal().into(),
+        operation: operation.to_string(),
+    })
 }
 
 /// Replaces the first key. The old one no longer opens the repositories.
-pub async fn rotate(app: &App, by: &Actor, project: &Project) -> Result<(Secret, OperationId)> {
+pub async fn rotate_recovery_key(call: Call, _project: String) -> Result<dto::RecoveryKeyMade> {
+    let app = &call.app;
+    let project = project_in_path(&call);
     let mut tx = app.store.begin_write().await?;
     let key = new_key();
     store::secrets::put(&mut tx, app.store.sealer(), project.id.as_str(), PROJECT_KEY_SECRET, &key)
         .await?;
     recovery_keys::forget_kit(&mut tx, &project.id).await?;
-    Ok((key, submit(app, by, project, tx).await?))
+    let operation = submit(app, &call.actor, project, tx).await?;
+    mark_exported(app, &project.id).await?;
+    Ok(dto::RecoveryKeyMade {
+        project: project.name.to_string(),
+        name: DEFAULT_KEY_NAME.into(),
+        key: key.reveal().into(),
+        operation: operation.to_string(),
+    })
 }
 
-pub async fn remove(app: &App, by: &Actor, project: &Project, name: &str) -> Result<OperationId> {
+pub async fn remove_recovery_key(call: Call, _project: String, name: String) -> Result<Reply> {
+    let project = project_in_path(&call);
     if name == DEFAULT_KEY_NAME {
         let rotate = ActionKind::RotateRecoveryKey.target(&project.name);
         let why = format!(
@@ -170,19 +207,15 @@ pub async fn remove(app: &App, by: &Actor, project: &Project, name: &str) -> Res
         );
         return Err(Error::conflict(ErrorCode::FirstKey, why).with_action(rotate));
     }
-    let mut tx = app.store.begin_write().await?;
+    let mut tx = call.app.store.begin_write().await?;
     let mut named = recovery_keys::additional_keys(&mut tx, &project.id).await?;
     let before = named.len();
     named.retain(|n| n.name.as_str() != name);
     if named.len() == before {
-        return Err(Error::not_found("recovery key", name));
+        return Err(Error::not_found("recovery key", &name));
     }
     save_key_list(&mut tx, &project.id, &named).await?;
-    submit(app, by, project, tx).await
-}
-
-pub(crate) fn new_key() -> Secret {
-    Secret::generate(48, rand::random::<u8>)
+    submit(&call.app, &call.actor, project, tx).await.map(Reply::started)
 }
 
 /// Commits the caller's change of the keys, together with the operation that applies them to the

@@ -6,63 +6,39 @@ use crate::{
     App,
     ops::restores::set_recovery_keys,
     plan::backups::histories,
-    requests::{backups, people::projects},
-    services::storages,
+    requests::{
+        backups,
+        call::Call,
+        people::{lookup::project_in_path, projects},
+        restores::{
+            kit_document::{self, Kit},
+            recovery_keys::mark_exported,
+        },
+    },
+    services::{restores::recovery_keys::note_kit_exported, storages},
 };
+use mainstay_api_types as dto;
 use mainstay_drivers::storage::{RepositoryRef, StorageLocation, StorageSpec};
-use mainstay_model::{
-    BackupId, ClusterName, Result, Secret, Time, backup::Backup, history::Lineage, project::Project,
-};
+use mainstay_model::{Result, Secret, backup::Backup, history::Lineage, project::Project};
 use mainstay_rpc::verbs::ExportKey;
 use mainstay_store::{self as store, Paging, backups::BackupFilter, storages::StorageRow};
 
-/// The content of a recovery kit.
-pub struct Kit {
-    pub made_at: Time,
-    /// The key that opens the repositories.
-    pub key: Secret,
-    pub storages: Vec<(StorageRow, StorageSpec)>,
-    pub borg: Vec<BorgKey>,
-    /// How to restore each cluster without Mainstay.
-    pub by_hand: Vec<KitRestoreGuide>,
-}
-
-/// What `borg key export` returns for one repository.
-pub struct BorgKey {
-    pub storage: String,
-    /// The repository's address for Borg.
-    pub repository: String,
-    pub passphrase: Secret,
-    /// An error if the key is not available now.
-    pub export: Result<Secret>,
-}
-
-/// A cluster's latest good backup, and the commands to restore it.
-pub struct KitRestoreGuide {
-    pub cluster: ClusterName,
-    pub backup: BackupId,
-    pub engine: String,
-    pub engine_version: String,
-    pub made_at: Time,
-    pub copies: Vec<backups::ManualRestore>,
-}
-
-/// Gathers the project's kit. It includes storages that do not respond, as their address and
-/// credentials are known.
-pub async fn make(app: &App, project: &Project) -> Result<Kit> {
+/// Gathers the project's kit, and records that it was exported. It includes storages that do not
+/// respond, as their address and credentials are known.
+pub async fn export_recovery_kit(call: Call, _project: String) -> Result<dto::RecoveryKit> {
+    let app = &call.app;
+    let project = project_in_path(&call);
     let key = projects::recovery_key(app, &project.id).await?;
     let specs = current_storage_specs(app, &storages::list(app, &project.id).await?).await?;
     let mut borg = Vec::new();
     for repository in set_recovery_keys::repositories(app, &project.id).await? {
         borg.extend(borg_keys(app, repository).await);
     }
-    Ok(Kit {
-        made_at: app.now(),
-        key,
-        storages: specs,
-        borg,
-        by_hand: restore_guides(app, project).await?,
-    })
+    let kit = Kit { made_at: app.now(), key, storages: specs };
+    let by_hand = restore_guides(app, project).await?;
+    note_kit_exported(app, &project.id, kit.made_at).await?;
+    mark_exported(app, &project.id).await?;
+    Ok(dto::RecoveryKit { borg, by_hand, ..kit_document::project_kit(project, kit) })
 }
 
 /// Returns the storages that a kit lists, each with its location and credentials.
@@ -86,14 +62,15 @@ pub(super) async fn current_storage_specs(
 
 /// Exports the keys of the Borg repository with the backups, and of the one with the WAL archive if
 /// there is one. Other kinds of storage have none.
-async fn borg_keys(app: &App, repository: RepositoryRef) -> Vec<BorgKey> {
+async fn borg_keys(app: &App, repository: RepositoryRef) -> Vec<dto::KitBorgKey> {
     let StorageLocation::Borg(borg) = &repository.storage.place else { return vec![] };
     let at = format!("{}/{}", borg.repository.trim_end_matches('/'), repository.relative_path());
-    let key = |at, export| BorgKey {
+    let key = |at, export: Result<Secret>| dto::KitBorgKey {
         storage: repository.storage.name.clone(),
         repository: at,
-        passphrase: repository.keys.own.clone(),
-        export,
+        passphrase: repository.keys.own.reveal().into(),
+        key_export: export.as_ref().ok().map(|text| text.reveal().into()),
+        error: export.err().map(|e| e.message),
     };
     let of_backups =
         app.agent.call(&ExportKey { repository: repository.clone(), of_log: false }).await;
@@ -104,17 +81,16 @@ async fn borg_keys(app: &App, repository: RepositoryRef) -> Vec<BorgKey> {
     keys
 }
 
-async fn restore_guides(app: &App, project: &Project) -> Result<Vec<KitRestoreGuide>> {
+/// Returns for each cluster the commands that restore its latest backup without Mainstay.
+async fn restore_guides(app: &App, project: &Project) -> Result<Vec<dto::KitCommands>> {
     let mut all = Vec::new();
     for backup in newest_backups(app, project).await? {
         let copies = backups::manual_restore_commands(app, &backup).await?;
-        let engine = backup.engine;
-        let engine_version = backup.engine_version;
-        all.push(KitRestoreGuide {
-            cluster: backup.cluster_name,
-            backup: backup.id,
-            engine,
-            engine_version,
+        all.push(dto::KitCommands {
+            cluster: backup.cluster_name.to_string(),
+            backup: backup.id.to_string(),
+            engine: Some(backup.engine),
+            engine_version: Some(backup.engine_version),
             made_at: backup.created_at,
             copies,
         });

@@ -4,16 +4,23 @@ use crate::{
     Actor, App, app,
     ops::{
         self,
+        backups::first_backup::{FIRST_BACKUP, Progress},
         clusters::{addresses, create_cluster, delete::purge},
         restores::{restore_new, undelete_cluster},
     },
-    requests::{self, clusters::protection, restores},
+    requests::{
+        call::{Call, Plan, Preview, Reply},
+        clusters::{lookup::cluster_etag, protection},
+        restores,
+        submit::submit,
+    },
     services::{
         backups::{self, offsite},
         clusters,
         hosts::engines,
     },
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
     ClusterId, ClusterName, Error, ErrorCode, OperationId, OptionalExtension, ProjectId, Result,
     Time,
@@ -88,7 +95,7 @@ pub async fn choose_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
 
 /// Chooses the backup to restore, and the end of its WAL archive if that has later writes than any
 /// backup. A final backup has all writes, so nothing is replayed after it.
-pub async fn choose_source(app: &App, cluster: &Cluster) -> Result<(Backup, Option<Time>)> {
+async fn choose_source(app: &App, cluster: &Cluster) -> Result<(Backup, Option<Time>)> {
     let backup = choose_backup(app, cluster).await?;
     let inventory = offsite::load_inventory(&mut *app.store.read().await?, &cluster.id).await?;
     let is_complete = backup.kind == BackupKind::Final;
@@ -101,18 +108,8 @@ pub async fn choose_source(app: &App, cluster: &Cluster) -> Result<(Backup, Opti
     }
 }
 
-/// Whether the cluster gets its previous address again. Otherwise clients need a new connection
-/// URL.
-pub async fn keeps_address(app: &App, cluster: &Cluster) -> Result<bool> {
-    addresses::is_free(app, cluster).await
-}
-
 /// Returns the name of the restored cluster: `wanted`, or else its old one. Fails if it is taken.
-pub async fn choose_name(
-    app: &App,
-    cluster: &Cluster,
-    wanted: Option<&str>,
-) -> Result<ClusterName> {
+async fn choose_name(app: &App, cluster: &Cluster, wanted: Option<&str>) -> Result<ClusterName> {
     let name = match wanted {
         Some(name) => ClusterName::parse(name).map_err(|e| e.with_field("as"))?,
         None => cluster.name.clone(),
@@ -123,32 +120,75 @@ pub async fn choose_name(
     }
 }
 
-/// Whether the cluster's return from this backup ends with a new backup.
-pub fn has_first_backup(app: &App, backup: &Backup) -> bool {
-    ops::backups::first_backup::Progress::after_restore(app, backup.data_bytes).needs_step()
-}
-
 fn name_taken(name: &ClusterName) -> Error {
     let why =
         format!("a cluster named {name} already exists; choose another name for the restored one");
     Error::conflict(ErrorCode::NameTaken, why).with_field("as")
 }
 
+/// Finds a deleted cluster, and sets it as the object for the audit log.
+async fn find_deleted(call: &Call, id: &str) -> Result<Cluster> {
+    let cluster = resolve(&call.app, &call.project.id, id).await?;
+    call.on("cluster", cluster.id.as_str(), cluster.name.as_str());
+    Ok(cluster)
+}
+
+pub async fn undelete_cluster(
+    call: Call,
+    id: String,
+    request: dto::UndeleteCluster,
+) -> Result<Plan> {
+    let deleted = find_deleted(&call, &id).await?;
+    let name = choose_name(&call.app, &deleted, request.r#as.as_deref()).await?;
+    let (backup, until) = choose_source(&call.app, &deleted).await?;
+    let preview =
+        call.preview(preview_undelete(&call.app, &deleted, &name, &backup, until)).await?;
+    Ok(Plan::new(preview, async move {
+        let operation = undelete(&call.app, &call.actor, &deleted, name, &backup, until).await?;
+        Ok(Reply::creating(operation, "cluster", deleted.id.as_str()))
+    }))
+}
+
+async fn preview_undelete(
+    app: &App,
+    deleted: &Cluster,
+    name: &ClusterName,
+    backup: &Backup,
+    until: Option<Time>,
+) -> Result<Preview> {
+    let replayed = until.map(|at| format!(", with its WAL until {at}")).unwrap_or_default();
+    let summary = format!(
+        "cluster {name} will be restored from backup {} of {}{replayed}",
+        backup.id, backup.created_at
+    );
+    let mut preview =
+        Preview::of::<undelete_cluster::UndeleteCluster>(summary).locking(deleted.id.as_str());
+    if !Progress::after_restore(app, backup.data_bytes).needs_step() {
+        preview = preview.without(&[FIRST_BACKUP]);
+    }
+    let address = &deleted.read_write;
+    if addresses::is_free(app, deleted).await? {
+        return Ok(preview.also(format!("its address will still be {address}")));
+    }
+    Ok(preview.warn([format!(
+        "its address {address} is in use now: the cluster will get a new address, and clients will need the new connection URL"
+    )]))
+}
+
 /// Starts the restore of a deleted cluster. It keeps its ID, and gets as many new nodes as it had.
-/// `wanted` is another name for it.
-pub async fn undelete(
+async fn undelete(
     app: &App,
     by: &Actor,
     deleted: &Cluster,
-    wanted: Option<&str>,
-) -> Result<(Cluster, OperationId)> {
-    let name = choose_name(app, deleted, wanted).await?;
-    let (backup, until) = choose_source(app, deleted).await?;
+    name: ClusterName,
+    backup: &Backup,
+    until: Option<Time>,
+) -> Result<OperationId> {
     let copy = backup
         .copies
         .iter()
         .find(|c| c.is_good())
-        .ok_or_else(|| backups::not_restorable_error(&backup))?;
+        .ok_or_else(|| backups::not_restorable_error(backup))?;
     let (entry, version) =
         engines::choose_for_data(app, &deleted.engine, &deleted.version, deleted.mode, false)
             .await?;
@@ -177,7 +217,7 @@ pub async fn undelete(
         default_port: entry.default_port,
         placing: Default::default(),
         with_read_only: nodes_per_shard > 1,
-        first_backup: ops::backups::first_backup::Progress::after_restore(app, backup.data_bytes),
+        first_backup: Progress::after_restore(app, backup.data_bytes),
     };
     let data = restore_new::State {
         accepted: None,
@@ -220,28 +260,26 @@ pub async fn undelete(
     store::restores::insert(&mut tx, &restore).await?;
     store::commit(tx).await?;
     app.runner.wake();
-    Ok((cluster, operation))
+    Ok(operation)
 }
 
-/// Deletes the cluster permanently, with its backups.
-pub async fn purge(
-    app: &App,
-    by: &Actor,
-    deleted: &Cluster,
-    confirm: Option<&str>,
-) -> Result<OperationId> {
-    require_purgeable(app, deleted).await?;
-    app::require_confirmation(confirm, deleted.name.as_str())?;
+/// Deletes a cluster in the recycle bin permanently, with its backups. Fails while a restore reads
+/// one of them.
+pub async fn purge_cluster(call: Call, id: String, request: dto::DeleteCluster) -> Result<Plan> {
+    let deleted = find_deleted(&call, &id).await?;
+    call.require_unchanged(&[&cluster_etag(&deleted)])?;
+    backups::require_none_in_use(&mut *call.app.store.read().await?, &deleted.id).await?;
+    let summary =
+        format!("cluster {} and all its backups will be deleted permanently", deleted.name);
+    let preview = Preview::of::<purge::PurgeCluster>(summary).locking(deleted.id.as_str());
     let state = purge::State {
         cluster: deleted.id.clone(),
         due_only: false,
         bin: None,
         stays: Default::default(),
     };
-    requests::submit::submit::<purge::PurgeCluster>(app, by, deleted, &state).await
-}
-
-/// Fails while a restore reads one of the cluster's backups.
-pub async fn require_purgeable(app: &App, deleted: &Cluster) -> Result<()> {
-    backups::require_none_in_use(&mut *app.store.read().await?, &deleted.id).await
+    Ok(Plan::start(preview, async move {
+        app::require_confirmation(request.confirm.as_deref(), deleted.name.as_str())?;
+        submit::<purge::PurgeCluster>(&call.app, &call.actor, &deleted, &state).await
+    }))
 }

@@ -10,18 +10,22 @@ use crate::{
     Actor, App,
     ops::backups::restore_test::Scope,
     plan::{backups::offsite::FIRST_BACKUP_SECONDS, storages::location},
-    requests::{backups::start_restore_test_with, restores::disaster, storages::contents},
+    requests::{
+        backups::start_restore_test_with, call::Call, restores::disaster, storages::contents,
+    },
     services::{
         backups::{self, offsite, restore_tests::new_test_record, self_backup},
         monitoring::alerts,
         people::projects,
     },
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
     ActionKind, BackupId, Error, ErrorCode, Message, OptionalExtension, Result, Time,
     alert::{AlertCondition, AlertKind},
     rehearsal::{Rehearsal, RehearsalResult, Rehearsals, RehearsedCluster},
     restore_test::{REPLAY_CHECK, RestoreTestOutcome, RestoreTestRecord},
+    time_input,
 };
 use mainstay_operations::Tx;
 use mainstay_store::{self as store, Paging};
@@ -58,6 +62,20 @@ async fn change(
 
 pub async fn list(app: &App) -> Result<Rehearsals> {
     read(&mut *app.store.read().await?).await
+}
+
+pub async fn list_rehearsals(call: Call) -> Result<Rehearsals> {
+    list(&call.app).await
+}
+
+pub async fn show_rehearsal_report(call: Call, id: String) -> Result<dto::RehearsalReport> {
+    let report = get(&call.app, &id).await?;
+    let started_at = report.started_at.format_utc();
+    let day = started_at.split(' ').next().unwrap_or_default();
+    Ok(dto::RehearsalReport {
+        file_name: format!("rehearsal-{day}.md"),
+        markdown: report.to_markdown(),
+    })
 }
 
 /// Returns the report with this ID, or the newest one for `latest`, with its appendix.
@@ -105,7 +123,8 @@ async fn require_offsite_storage(app: &App) -> Result<()> {
 
 /// Requests a rehearsal, which begins within seconds, or after the first backups of new clusters.
 /// Fails if one is requested or running already.
-pub async fn request(app: &App) -> Result<Rehearsals> {
+pub async fn start_rehearsal(call: Call) -> Result<Rehearsals> {
+    let app = &call.app;
     require_offsite_storage(app).await?;
     change(app, |rehearsals| match rehearsals.requested_at.replace(app.now()) {
         Some(at) => {
@@ -120,11 +139,15 @@ pub async fn request(app: &App) -> Result<Rehearsals> {
 
 /// Schedules a rehearsal every `every_days` days; `None` ends the schedule. Without `first_at`, the
 /// first rehearsal begins at once.
-pub async fn schedule(
-    app: &App,
-    every_days: Option<u32>,
-    first_at: Option<Time>,
+pub async fn schedule_rehearsals(
+    call: Call,
+    request: dto::SetRehearsalSchedule,
 ) -> Result<Rehearsals> {
+    let app = &call.app;
+    let every_days = request.every_days;
+    let parsed = request.first_at.map(|text| time_input::parse(&text, app.now(), None));
+    let parsed = parsed.transpose().map_err(|e| e.with_field("first_at"))?;
+    let first_at = parsed.map(|at| Time::from(at.timestamp()));
     if every_days.is_some_and(|days| !(1..=MAX_DAYS).contains(&days)) {
         return Err(Error::invalid(
             "every_days",

@@ -1,21 +1,25 @@
 //! Finds and recovers backups that were deleted from a versioned bucket.
 
 use crate::{
-    Actor, App,
-    ops::{storages::undelete_storage, submit},
+    App,
+    ops::storages::undelete_storage::{State, UndeleteStorage},
     plan::storages::{deletions, location},
+    requests::{
+        call::{Call, Plan, Preview},
+        storages::lookup,
+    },
     services::{
         backups::self_backup,
         storages::{self, repositories},
     },
 };
+use mainstay_api_types as dto;
 use mainstay_drivers::{object_versions::ExpectedRepository, storage::StorageLocation};
 use mainstay_model::{
-    ActionKind, ClusterId, Error, ErrorCode, OperationId, Result, Time,
+    ActionKind, ClusterId, Error, ErrorCode, Result, Time,
     backup::{BackupStatus, Check},
     time_input,
 };
-use mainstay_operations::LockMode;
 use mainstay_rpc::verbs::FindDeletions;
 use mainstay_store::{self as store, Paging, backups::BackupFilter, storages::StorageRow};
 use std::collections::BTreeMap;
@@ -124,8 +128,8 @@ async fn expected_repositories(app: &App, row: &StorageRow) -> Result<Vec<Expect
     Ok(all)
 }
 
-/// The time that [`undelete`] would use, or why it would refuse.
-pub async fn undelete_time(app: &App, row: &StorageRow, as_of: Option<&str>) -> Result<Time> {
+/// Returns the time to which the bucket returns. Fails if the storage cannot return to it.
+async fn undelete_time(app: &App, row: &StorageRow, as_of: Option<&str>) -> Result<Time> {
     let place = location::location_of(row)?;
     let requested = as_of.map(|text| parse_past_time(text, app.now())).transpose()?;
     let missing = || {
@@ -161,25 +165,20 @@ pub async fn undelete_time(app: &App, row: &StorageRow, as_of: Option<&str>) -> 
     }
 }
 
-/// Starts the operation that brings back the bucket's files as they were at the time `as_of`.
-pub async fn undelete(
-    app: &App,
-    by: &Actor,
-    row: &StorageRow,
-    as_of: Option<&str>,
-) -> Result<OperationId> {
-    let state = undelete_storage::State {
-        storage: row.id.clone(),
-        as_of: undelete_time(app, row, as_of).await?,
-        done: Default::default(),
-    };
-    let subject = submit::subject_of(&row.project, "", row.id.as_str());
-    app.runner
-        .submit(submit::submission::<undelete_storage::UndeleteStorage>(
-            &state,
-            Some(subject),
-            LockMode::Exclusive,
-            &by.name,
-        )?)
-        .await
+/// Makes the objects that a versioned bucket had at a past time current again.
+pub async fn undelete_storage(
+    call: Call,
+    id: String,
+    request: dto::UndeleteStorage,
+) -> Result<Plan> {
+    let row = lookup::find(&call, &id).await?;
+    let as_of = undelete_time(&call.app, &row, request.as_of.as_deref()).await?;
+    let summary = format!(
+        "the objects that storage {} had at {as_of} will become current again; newer objects will stay",
+        row.name
+    );
+    let preview = Preview::of::<UndeleteStorage>(summary)
+        .warn(["recovery keys that were removed since then will open the backups again"]);
+    let state = State { storage: row.id.clone(), as_of, done: Default::default() };
+    lookup::plan_operation::<UndeleteStorage>(call, &row, &state, preview)
 }

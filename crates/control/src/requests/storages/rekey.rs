@@ -6,25 +6,31 @@
 //! the name, limits, label, schedules and WAL archives.
 
 use crate::{
-    Actor, App,
-    ops::{storages::rekey_storage, submit},
+    App,
+    ops::storages::rekey_storage::{self, RekeyStorage},
+    requests::{
+        call::{Call, Plan, Preview},
+        storages::lookup,
+    },
 };
-use mainstay_model::{OperationId, Result, StorageId, text::pluralize};
-use mainstay_operations::LockMode;
+use mainstay_model::{Result, StorageId, text::pluralize};
 use mainstay_store::{self as store, storages::StorageRow};
 
-/// The sentences that describe the change.
-#[derive(Debug, Clone)]
-pub struct RekeyPlan {
-    /// What the operation will do.
-    pub does: String,
-    pub warnings: Vec<String>,
+pub async fn rekey_storage(call: Call, id: String) -> Result<Plan> {
+    let row = lookup::find_unchanged(&call, &id).await?;
+    rekey_storage::may(&mut *call.app.store.read().await?, &row).await?;
+    let preview = call.preview(preview_rekey(&call.app, &row)).await?;
+    let state = rekey_storage::State {
+        old: row.id.clone(),
+        new: StorageId::new(),
+        edition: row.edition + 1,
+        clusters: 0,
+    };
+    lookup::plan_operation::<RekeyStorage>(call, &row, &state, preview)
 }
 
-/// Describes the change of the key. Fails if it is not possible for this storage now.
-pub async fn plan(app: &App, row: &StorageRow) -> Result<RekeyPlan> {
+async fn preview_rekey(app: &App, row: &StorageRow) -> Result<Preview> {
     let mut conn = app.store.read().await?;
-    rekey_storage::may(&mut conn, row).await?;
     let schedules = store::schedules::of_storage(&mut conn, &row.project, &row.id).await?.len();
     let old = rekey_storage::old_name(row)?;
     let mut does = format!(
@@ -45,25 +51,5 @@ pub async fn plan(app: &App, row: &StorageRow) -> Result<RekeyPlan> {
         does =
             format!("{does}; {} will use the new repositories", pluralize(schedules, "schedule"));
     }
-    Ok(RekeyPlan { does, warnings })
-}
-
-/// Starts the operation that creates the next edition of the repositories.
-pub async fn rekey(app: &App, by: &Actor, row: &StorageRow) -> Result<OperationId> {
-    rekey_storage::may(&mut *app.store.read().await?, row).await?;
-    let state = rekey_storage::State {
-        old: row.id.clone(),
-        new: StorageId::new(),
-        edition: row.edition + 1,
-        clusters: 0,
-    };
-    let subject = submit::subject_of(&row.project, "", row.id.as_str());
-    app.runner
-        .submit(submit::submission::<rekey_storage::RekeyStorage>(
-            &state,
-            Some(subject),
-            LockMode::Exclusive,
-            &by.name,
-        )?)
-        .await
+    Ok(Preview::of::<RekeyStorage>(does).warn(warnings))
 }

@@ -2,11 +2,16 @@
 
 use crate::{
     App, app,
+    requests::{
+        call::{Call, Plan, Preview},
+        storages::lookup,
+    },
     services::{
         backups::{own_history, self_backup},
         storages::{LOCAL_STORAGE_NAME, retire},
     },
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
     Error, ErrorCode, Result,
     backup::{Backup, BackupStatus},
@@ -16,8 +21,14 @@ use mainstay_operations::Tx;
 use mainstay_store::{self as store, storages::StorageRow};
 use std::collections::BTreeSet;
 
-/// Says what is lost with the storage, a sentence each. Fails if it cannot be retired now.
-pub async fn plan(app: &App, row: &StorageRow) -> Result<Vec<String>> {
+pub async fn retire_storage(call: Call, id: String, request: dto::Confirm) -> Result<Plan> {
+    let row = lookup::find(&call, &id).await?;
+    let preview = call.preview(preview_losses(&call.app, &row)).await?;
+    Ok(Plan::new(preview, async move { run(&call.app, &row, request.confirm.as_deref()).await }))
+}
+
+/// Says what is lost with the storage. Fails if it cannot be retired now.
+async fn preview_losses(app: &App, row: &StorageRow) -> Result<Preview> {
     let conn = &mut *app.store.read().await?;
     let backups = require_retirable(conn, row).await?;
     let is_only_copy = |backup: &&Backup| {
@@ -40,7 +51,13 @@ pub async fn plan(app: &App, row: &StorageRow) -> Result<Vec<String>> {
             row.name
         ));
     }
-    Ok(sentences)
+    let summary = format!(
+        "Mainstay will forget storage {} and what it holds; nothing will be deleted there",
+        row.name
+    );
+    Ok(Preview::new(summary)
+        .also("clusters, schedules and WAL archives that use it will use the storage local instead")
+        .warn(sentences))
 }
 
 /// Returns the backups with a copy in the storage. Fails for the storage `local`, and while one of

@@ -144,3 +144,7 @@ pub async fn note_kit_exported(app: &App, project: &ProjectId, made_at: Time) ->
 pub(crate) async fn forget_kit(tx: &mut Tx, project: &ProjectId) -> Result<()> {
     store::kv::delete(tx, &kit_exported_entry(project)).await
 }
+
+pub(crate) fn new_key() -> Secret {
+    Secret::generate(48, rand::random::<u8>)
+}

@@ -14,10 +14,10 @@ use crate::{
                 with_later_end,
             },
             self_backup::{self, LastSelfBackup},
+            self_backup_timing::last_urgent_change,
         },
         hosts::stored_builds::{self, BundleStatus},
     },
-    tasks::backups::self_backup::last_urgent_change,
 };
 use mainstay_drivers::storage::BUILD_KIND;
 use mainstay_model::{Result, Time, backup::ObjectLock};

@@ -24,7 +24,7 @@ pub async fn all(app: &App) -> Result<()> {
         if !requests::restores::recovery_keys::are_keys_applied(app, &project.id).await? {
             apply_keys(app, &project).await?;
         }
-        let checked = requests::restores::recovery_keys::view(app, &project.id).await?.checked;
+        let checked = requests::restores::recovery_keys::last_check(app, &project.id).await?;
         let is_due = |result: &KeyCheckResult| {
             app.now().seconds_since(result.at)
                 >= if result.ok { MONTH_SECONDS } else { DAY_SECONDS }
