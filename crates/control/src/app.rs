@@ -597,10 +597,15 @@ pub fn new_password() -> Secret {
 
 /// An error unless the user typed this name to confirm. A dry run needs no confirmation.
 pub(crate) fn require_confirmation(typed: Option<&str>, name: &str) -> Result<()> {
+    require_typed(typed, "name", name)
+}
+
+/// Like [`require_confirmation`]. `noun` says what the user must type, such as `id`.
+pub(crate) fn require_typed(typed: Option<&str>, noun: &str, name: &str) -> Result<()> {
     if typed == Some(name) || mainstay_store::dry_run::is_active() {
         return Ok(());
     }
-    Err(Error::invalid("confirm", format!("type the name \"{name}\" to confirm"))
+    Err(Error::invalid("confirm", format!("type the {noun} \"{name}\" to confirm"))
         .with_code(ErrorCode::ConfirmationMismatch))
 }
 

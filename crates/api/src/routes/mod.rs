@@ -2,8 +2,6 @@
 //! others are in `requests` of `control`.
 
 pub mod acme;
-pub mod alerts;
-pub mod assertions;
 pub mod audit_export;
 pub mod backups;
 pub mod builds;
@@ -12,27 +10,20 @@ pub mod cli_logins;
 pub mod coordination;
 pub mod defaults;
 pub mod disks;
-pub mod doctor;
 pub mod engines;
 pub mod events;
-pub mod groups;
 pub mod high_availability;
 pub mod host_setup;
 pub mod hosts;
 pub mod me;
 pub mod node_logs;
-pub mod notifiers;
 pub mod opened_backups;
 pub mod operations;
-pub mod pitr;
 pub mod plans;
 pub mod providers;
 pub mod recovery;
 pub mod rehearsals;
-pub mod restore_tests;
 pub mod restores;
-pub mod retention;
-pub mod schedules;
 pub mod second_factor;
 pub mod session;
 pub mod sso_session;

@@ -5,51 +5,99 @@
 pub mod assertions;
 pub mod copy_to_storage;
 pub mod first_backup;
+pub mod group_restores;
 pub mod groups;
+pub mod lookup;
 pub mod pitr;
+pub mod policy;
 pub mod restore_tests;
 pub mod retention;
 pub mod schedules;
 pub mod view;
 
+pub use lookup::resolve;
+
 use crate::{
     Actor, App,
+    app::require_typed,
     ops::{
-        backups::{back_up, child_backup, delete_backup, restore_test, verify},
+        backups::{
+            back_up, back_up_with_stop::BackUpWithStop, child_backup, delete_backup, restore_test,
+            verify,
+        },
         submit,
     },
     plan::backups::histories,
+    requests::call::{Call, Plan, Preview, Reply},
     services::{
-        backups::{
-            self, DEFAULT_RETENTION_DAYS, cold,
-            new_backup::{self, NewBackup},
-        },
+        backups::{self, DEFAULT_RETENTION_DAYS, cold, new_backup},
         clusters,
         hosts::engines,
         storages,
     },
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
-    ActionKind, BackupId, ClusterId, Error, ErrorCode, OperationId, OptionalExtension, ProjectId,
-    Result, StorageId,
+    BackupId, ClusterId, Error, ErrorCode, OperationId, OptionalExtension, Result, StorageId,
     backup::{Backup, BackupKind, BackupStatus, RestoreStep, StoredCopy},
     cluster::{Cluster, DesiredState},
     schedule::Schedule,
+    text::pluralize,
 };
-use mainstay_operations::{LockMode, Tx};
+use mainstay_operations::{LockMode, Operation, Tx};
 use mainstay_rpc::{
     ChunkStream,
     verbs::{DownloadSnapshot, GetManualCommands, GetRestoreSteps},
 };
 use mainstay_store as store;
-use mainstay_store::{Page, Paging, backups::BackupFilter};
+use mainstay_store::backups::BackupFilter;
+
+pub async fn create_backup(call: Call, id: String, request: dto::CreateBackup) -> Result<Plan> {
+    let app = &call.app;
+    let cluster = call.cluster(&id).await?;
+    let retention_days = new_backup::retention_days(&request)?;
+    let is_running = clusters::require_running(&cluster).is_ok();
+    // A cold backup reads the nodes while they are stopped. `stop` forecasts that downtime.
+    let stop = match is_running && is_cold(app, &cluster, &request).await? {
+        true => Some(cold::expected_stop(app, &cluster.id).await?),
+        false => None,
+    };
+    // The user is warned of the downtime, or else of what a backup of running nodes lacks.
+    let note = match &stop {
+        Some(stop) => Some(stop.sentence.clone()),
+        None => engines::backup_note(app, &cluster.engine).await?.filter(|_| is_running),
+    };
+    let preview = call.preview(async {
+        let kept = match retention_days {
+            Some(_) if new_backup::follows_policy(&request) => {
+                retention::describe_manual_default(app, &cluster.id).await?
+            }
+            Some(days) => pluralize(days, "day"),
+            None => "until it is deleted".into(),
+        };
+        let summary =
+            format!("cluster {} will be backed up; the backup will be kept {kept}", cluster.name);
+        Ok(match &stop {
+            Some(stop) => Preview::of::<BackUpWithStop>(summary)
+                .locking(cluster.id.as_str())
+                .number("stop_seconds", Some(stop.seconds)),
+            None => Preview::of::<back_up::BackUp>(summary),
+        })
+    });
+    let preview = preview.await?;
+    let plan = Plan::new(preview, async move {
+        let (backup, operation) = create(&call.app, &call.actor, &cluster, request).await?;
+        Ok(Reply::creating(operation, "backup", backup.id.as_str()))
+    });
+    Ok(plan.warn(note))
+}
 
 /// Starts a manual backup. Returns its row and its operation.
 pub async fn create(
     app: &App,
     by: &Actor,
     cluster: &Cluster,
-    new: NewBackup,
+    new: dto::CreateBackup,
 ) -> Result<(Backup, OperationId)> {
     require_can_back_up(app, cluster).await?;
     let is_cold = is_cold(app, cluster, &new).await?;
@@ -70,7 +118,7 @@ pub async fn create(
 
 /// Returns whether the backup reads all nodes while they are stopped. Fails if that was requested
 /// for an engine that has no such backups.
-pub async fn is_cold(app: &App, cluster: &Cluster, new: &NewBackup) -> Result<bool> {
+async fn is_cold(app: &App, cluster: &Cluster, new: &dto::CreateBackup) -> Result<bool> {
     if new.stop_nodes {
         return cold::require_support(app, cluster).await.map(|()| true);
     }
@@ -173,13 +221,6 @@ pub(crate) async fn begin_after_failed_test(
     Ok(backup.id)
 }
 
-/// Finds a backup of the project by ID.
-pub async fn resolve(app: &App, project: &ProjectId, id: &str) -> Result<Backup> {
-    let missing = || Error::no_such_id("backup", id, ActionKind::ShowBackups.action());
-    let backup = backups::get(app, &BackupId::parse(id).ok_or_else(missing)?).await?;
-    if &backup.project == project { Ok(backup) } else { Err(missing()) }
-}
-
 /// The backup that `latest` means: the newest one that can be restored, from `storage` if one is
 /// given. One whose data was replaced counts only if there is no other, and then only if it is no
 /// safety backup of a restore. One with messages outranks newer ones without.
@@ -205,8 +246,62 @@ pub async fn latest(app: &App, cluster: &ClusterId, storage: Option<&StorageId>)
     Err(Error::conflict(ErrorCode::NoBackup, why))
 }
 
-pub async fn list(app: &App, filter: &BackupFilter, paging: &Paging) -> Result<Page<Backup>> {
-    store::backups::list(&mut *app.store.read().await?, filter, paging).await
+pub async fn list_backups(call: Call) -> Result<dto::List<dto::Backup>> {
+    let cluster = match call.query.get("cluster") {
+        Some(name) => Some(call.cluster(name).await?),
+        None => None,
+    };
+    list(&call, cluster).await
+}
+
+pub async fn list_cluster_backups(call: Call, id: String) -> Result<dto::List<dto::Backup>> {
+    list(&call, Some(call.cluster(&id).await?)).await
+}
+
+async fn list(call: &Call, cluster: Option<Cluster>) -> Result<dto::List<dto::Backup>> {
+    let filter = BackupFilter {
+        project: Some(call.project.id.clone()),
+        recovered_from: cluster.as_ref().and_then(|cluster| cluster.setup.recovered_from.clone()),
+        cluster: cluster.map(|cluster| cluster.id),
+        status: call.query.word("status")?,
+        kind: call.query.word("kind")?,
+        ..Default::default()
+    };
+    let paging = call.query.paging()?;
+    let page = store::backups::list(&mut *call.app.store.read().await?, &filter, &paging).await?;
+    let reasons = retention::explain(&call.app, &page.items).await?;
+    let explained = page.items.into_iter().zip(reasons);
+    let items = explained.map(|(backup, reason)| view::backup(backup, reason)).collect();
+    Ok(dto::List { items, next: page.next })
+}
+
+pub async fn show_backup(call: Call, id: String) -> Result<Reply> {
+    reply(&call.app, lookup::find(&call, &id).await?).await
+}
+
+pub async fn show_latest_backup(call: Call, id: String) -> Result<Reply> {
+    let cluster = call.cluster(&id).await?;
+    reply(&call.app, latest(&call.app, &cluster.id, None).await?).await
+}
+
+async fn reply(app: &App, backup: Backup) -> Result<Reply> {
+    let reason = retention::explain(app, std::slice::from_ref(&backup)).await?.pop();
+    Reply::tagged(lookup::backup_etag(&backup), view::backup(backup, reason.unwrap_or_default()))
+}
+
+pub async fn undelete_backup(call: Call, id: String) -> Result<Reply> {
+    let backup = lookup::find(&call, &id).await?;
+    reply(&call.app, retention::undelete(&call.app, &backup).await?).await
+}
+
+pub async fn pin_backup(call: Call, id: String) -> Result<Reply> {
+    let backup = lookup::find(&call, &id).await?;
+    reply(&call.app, set_pinned(&call.app, &backup, true).await?).await
+}
+
+pub async fn unpin_backup(call: Call, id: String) -> Result<Reply> {
+    let backup = lookup::find(&call, &id).await?;
+    reply(&call.app, set_pinned(&call.app, &backup, false).await?).await
 }
 
 pub async fn set_pinned(app: &App, backup: &Backup, pinned: bool) -> Result<Backup> {
@@ -217,10 +312,18 @@ pub async fn set_pinned(app: &App, backup: &Backup, pinned: bool) -> Result<Back
     Ok(row)
 }
 
+pub async fn verify_backup(call: Call, id: String) -> Result<Plan> {
+    let backup = lookup::find_unchanged(&call, &id).await?;
+    let summary = format!("all data of backup {} will be read and checked", backup.id);
+    let preview = Preview::of::<verify::Verify>(summary).locking(backup.id.as_str());
+    Ok(Plan::start(preview, async move { verify(&call.app, &call.actor, &backup).await }))
+}
+
 pub async fn verify(app: &App, by: &Actor, backup: &Backup) -> Result<OperationId> {
     backups::require_not_deleting(backup)?;
     backups::require_snapshot(backup)?;
-    submit_verify(app, backup, &verify::State::new(&backup.id, vec![]), &by.name).await
+    submit_on::<verify::Verify>(app, backup, &verify::State::new(&backup.id, vec![]), &by.name)
+        .await
 }
 
 /// Verifies only the copies in these storages, on behalf of Mainstay.
@@ -230,20 +333,32 @@ pub(crate) async fn verify_copies(
     storages: Vec<StorageId>,
 ) -> Result<OperationId> {
     backups::require_not_deleting(backup)?;
-    submit_verify(app, backup, &verify::State::new(&backup.id, storages), "mainstay").await
+    submit_on::<verify::Verify>(app, backup, &verify::State::new(&backup.id, storages), "mainstay")
+        .await
 }
 
-async fn submit_verify(
+/// Submits an operation that locks the backup.
+async fn submit_on<O: Operation>(
     app: &App,
     backup: &Backup,
-    state: &verify::State,
+    state: &O::State,
     by: &str,
 ) -> Result<OperationId> {
     let subject =
         submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
-    let submit =
-        submit::submission::<verify::Verify>(state, Some(subject), LockMode::Exclusive, by)?;
+    let submit = submit::submission::<O>(state, Some(subject), LockMode::Exclusive, by)?;
     super::submit::on_backup(app, submit).await
+}
+
+pub async fn drill_backup(call: Call, id: String) -> Result<Plan> {
+    let backup = lookup::find_unchanged(&call, &id).await?;
+    let summary =
+        format!("backup {} will be restored into a temporary instance and checked", backup.id);
+    let preview = Preview::of::<restore_test::Drill>(summary).locking(backup.id.as_str());
+    Ok(Plan::start(
+        preview,
+        async move { start_restore_test(&call.app, &call.actor, &backup).await },
+    ))
 }
 
 /// Starts a restore test of the backup.
@@ -268,20 +383,28 @@ pub(crate) async fn start_restore_test_with(
         return Err(backups::not_restorable_error(backup));
     }
     let state = restore_test::State::new(backup, scope, storage);
-    let subject =
-        submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
-    let submit = submit::submission::<restore_test::Drill>(
-        &state,
-        Some(subject),
-        LockMode::Exclusive,
-        &by.name,
-    )?;
-    super::submit::on_backup(app, submit).await
+    submit_on::<restore_test::Drill>(app, backup, &state, &by.name).await
 }
 
-/// Fails while a restore reads the backup.
-pub async fn require_not_in_use(app: &App, backup: &Backup) -> Result<()> {
-    backups::require_not_being_restored(&mut *app.store.read().await?, &backup.id).await
+pub async fn delete_backup(call: Call, id: String, request: dto::Confirm) -> Result<Plan> {
+    let backup = lookup::find_unchanged(&call, &id).await?;
+    let last_good = last_good_warning(&call.app, &backup).await?;
+    let preview = call.preview(async {
+        let group_backup = retention::restorable_group_backup(&call.app, &backup).await?;
+        let group_warning = group_backup.map(|group_backup| {
+            let group = group_backup.group_name;
+            let at = group_backup.created_at.format_utc();
+            format!("the backup is part of the backup of group {group} from {at}, which cannot be restored without it")
+        });
+        let summary = format!("backup {} of {} will be deleted", backup.id, backup.cluster_name);
+        let preview = Preview::of::<delete_backup::DeleteBackup>(summary);
+        Ok(preview.locking(backup.id.as_str()).warn(last_good.clone()).warn(group_warning))
+    });
+    let preview = preview.await?;
+    Ok(Plan::new(preview, async move {
+        require_typed(request.confirm.as_deref(), "id", backup.id.as_str())?;
+        Ok(Reply::started(delete(&call.app, &call.actor, &backup).await?).warn(last_good))
+    }))
 }
 
 /// Starts the deletion of a backup. Fails if it is pinned, locked, running or being restored.
@@ -305,35 +428,26 @@ pub async fn delete(app: &App, by: &Actor, backup: &Backup) -> Result<OperationI
             format!("backup {} is still running; cancel its operation instead", backup.id),
         ));
     }
-    require_not_in_use(app, backup).await?;
+    backups::require_not_being_restored(&mut *app.store.read().await?, &backup.id).await?;
     let state = delete_backup::State {
         backup: backup.id.clone(),
         status_before: backup.status,
         deleting_before: None,
         stays: Default::default(),
     };
-    let subject =
-        submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
-    let submit = submit::submission::<delete_backup::DeleteBackup>(
-        &state,
-        Some(subject),
-        LockMode::Exclusive,
-        &by.name,
-    )?;
-    super::submit::on_backup(app, submit).await
+    submit_on::<delete_backup::DeleteBackup>(app, backup, &state, &by.name).await
 }
 
-/// Whether the backup can be restored, and the cluster has no other good one.
-pub async fn is_last_good(app: &App, backup: &Backup) -> Result<bool> {
+/// Warns if the backup can be restored, and the cluster has no other good one.
+async fn last_good_warning(app: &App, backup: &Backup) -> Result<Option<String>> {
     let all = app.cluster_backups(&backup.cluster).await?;
-    Ok(backup.is_restorable() && all.iter().all(|b| b.id == backup.id || !b.is_good()))
-}
-
-pub fn last_good_warning(backup: &Backup) -> String {
-    format!(
-        "this is the last good backup of {}: without it the data cannot be restored",
-        backup.cluster_name
-    )
+    let is_last = backup.is_restorable() && all.iter().all(|b| b.id == backup.id || !b.is_good());
+    Ok(is_last.then(|| {
+        format!(
+            "this is the last good backup of {}: without it the data cannot be restored",
+            backup.cluster_name
+        )
+    }))
 }
 
 /// Streams the backup as one file.
@@ -360,19 +474,25 @@ pub async fn download_file_name(app: &App, backup: &Backup) -> Result<String> {
     Ok(format!("{}-{}.{extension}", backup.cluster_name, backup.id))
 }
 
-/// The commands to restore one copy without Mainstay, or why they are unknown.
-pub struct ManualRestore {
-    pub storage: String,
-    pub commands: Result<Vec<String>>,
+/// The field `commands` repeats those of the first copy without an error.
+pub async fn show_commands(call: Call, id: String) -> Result<dto::Commands> {
+    let backup = lookup::find(&call, &id).await?;
+    let copies = manual_restore_commands(&call.app, &backup).await?;
+    let first = copies.iter().find(|copy| copy.error.is_none());
+    let commands = first.map(|copy| copy.commands.clone()).unwrap_or_default();
+    Ok(dto::Commands { backup: backup.id.to_string(), commands, copies })
 }
 
-/// Returns the commands for each good copy. A storage that does not respond does not affect the
-/// others.
-pub async fn manual_restore_commands(app: &App, backup: &Backup) -> Result<Vec<ManualRestore>> {
+/// Returns the commands that restore each good copy without Mainstay. A storage that does not
+/// respond does not affect the others.
+pub async fn manual_restore_commands(app: &App, backup: &Backup) -> Result<Vec<dto::CopyCommands>> {
     let mut all = Vec::new();
     for copy in backup.copies.iter().filter(|c| c.is_good()) {
-        let commands = commands_for_copy(app, backup, copy).await;
-        all.push(ManualRestore { storage: copy.storage_name.clone(), commands });
+        let (commands, error) = match commands_for_copy(app, backup, copy).await {
+            Ok(commands) => (commands, None),
+            Err(e) => (vec![], Some(e.message)),
+        };
+        all.push(dto::CopyCommands { storage: copy.storage_name.clone(), commands, error });
     }
     if all.is_empty() { Err(backups::not_restorable_error(backup)) } else { Ok(all) }
 }

@@ -8,6 +8,7 @@ pub mod hosts;
 pub mod monitoring;
 pub mod nodes;
 pub mod operation_view;
+pub mod operations;
 pub mod people;
 pub mod restores;
 pub mod storages;

@@ -1,17 +1,30 @@
 //! Copies backups to further storages.
 
 use crate::{
-    Actor, App,
     ops::{backups::copy_backup, submit},
+    requests::{
+        backups::lookup,
+        call::{Call, Plan, Preview, Reply},
+        submit::on_backup,
+    },
     services::backups::copies,
 };
-use mainstay_model::{OperationId, Result, StorageId, backup::Backup};
+use mainstay_api_types as dto;
+use mainstay_model::{Result, StorageId, backup::Backup};
 use mainstay_operations::{LockMode, Submission};
 
-/// Copies the backup to another storage.
-pub async fn add(app: &App, by: &Actor, backup: &Backup, storage: &str) -> Result<OperationId> {
-    let row = copies::resolve_target(app, backup, storage).await?;
-    crate::requests::submit::on_backup(app, submission(backup, &row.id, &by.name)?).await
+pub async fn copy_backup(call: Call, id: String, request: dto::CopyBackup) -> Result<Plan> {
+    let backup = lookup::find(&call, &id).await?;
+    let storage = copies::resolve_target(&call.app, &backup, &request.storage).await?;
+    let summary = format!(
+        "backup {} of {} will be copied to storage {}",
+        backup.id, backup.cluster_name, storage.name
+    );
+    let preview = Preview::of::<copy_backup::CopyBackup>(summary).locking(backup.id.as_str());
+    let submit = submission(&backup, &storage.id, &call.actor.name)?;
+    Ok(Plan::new(preview, async move {
+        Ok(Reply::creating(on_backup(&call.app, submit).await?, "backup", backup.id.as_str()))
+    }))
 }
 
 pub(crate) fn submission(backup: &Backup, storage: &StorageId, by: &str) -> Result<Submission> {

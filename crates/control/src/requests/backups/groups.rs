@@ -5,41 +5,41 @@
 
 use crate::{
     Actor, App,
-    ops::{backups::back_up_group, restores::restore_group, submit},
+    ops::{backups::back_up_group, submit},
     plan::backups::overdue::GroupSummary,
     requests::{
         self,
-        restores::{self, PlannedRestore, RestoreRequest},
+        backups::{retention::RetentionExplanation, view::backup},
+        call::{Call, Plan, Preview, Reply, etag, list},
     },
     services::{
         self,
         backups::{
+            cold::GROUP_REFUSAL,
             copies,
             group_backups::{self, GroupBackupView},
             groups::{self, GROUP_BACKUPS_SEARCHED},
-            new_backup::NewBackup,
+            new_backup,
         },
     },
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
     ClusterId, Error, ErrorCode, ErrorKind, GroupBackupId, GroupId, Name, OperationId, ProjectId,
-    RestoreId, Result,
+    Result,
     backup::Backup,
     cluster::Cluster,
-    group::{Group, GroupBackup, GroupBackupStatus, MAX_MEMBERS},
+    group::{Group, GroupBackup, GroupBackupStatus, MAX_MEMBERS, MemberBackup},
     schedule::Schedule,
 };
-use mainstay_operations::{LockMode, Tx};
+use mainstay_operations::{LockMode, Tx, operation::CANCELLED};
 use mainstay_store as store;
 use mainstay_store::{Page, Paging};
 
-/// A group with its current members.
-#[derive(Debug, Clone)]
-pub struct GroupView {
-    pub group: Group,
-    /// The members that are not deleted.
-    pub members: Vec<Cluster>,
-    pub newest: Option<GroupBackupView>,
+pub async fn create_group(call: Call, request: dto::CreateGroup) -> Result<Reply> {
+    let group = create(&call.app, &call.project.id, &request.name, &request.members).await?;
+    call.on("group", group.id.as_str(), group.name.as_str());
+    reply(&call.app, &group).await
 }
 
 pub async fn create(
@@ -47,7 +47,7 @@ pub async fn create(
     project: &ProjectId,
     name: &str,
     members: &[String],
-) -> Result<GroupView> {
+) -> Result<Group> {
     let name = Name::parse(name)?;
     let members = resolve_members(app, project, members).await?;
     let group = Group {
@@ -60,17 +60,21 @@ pub async fn create(
     let mut tx = app.store.begin_write().await?;
     store::groups::insert(&mut tx, &group).await?;
     store::commit(tx).await?;
-    view(app, group).await
+    Ok(group)
 }
 
 /// Changes the members. Existing backups of the group keep theirs.
-pub async fn set_members(app: &App, group: &Group, members: &[String]) -> Result<GroupView> {
-    let members = resolve_members(app, &group.project, members).await?;
-    let mut tx = app.store.begin_write().await?;
-    let group = Group { members, ..store::groups::get(&mut tx, &group.id).await? };
-    store::groups::update(&mut tx, &group).await?;
-    store::commit(tx).await?;
-    view(app, group).await
+pub async fn set_group(call: Call, id: String, request: dto::PatchGroup) -> Result<Reply> {
+    let mut group = find(&call, &id).await?;
+    call.require_unchanged(&[&etag(&group)])?;
+    if let Some(members) = &request.members {
+        let members = resolve_members(&call.app, &group.project, members).await?;
+        let mut tx = call.app.store.begin_write().await?;
+        group = Group { members, ..store::groups::get(&mut tx, &group.id).await? };
+        store::groups::update(&mut tx, &group).await?;
+        store::commit(tx).await?;
+    }
+    reply(&call.app, &group).await
 }
 
 /// Returns the IDs of the clusters with these names, if they can be members of one group.
@@ -121,28 +125,32 @@ async fn require_group_support(app: &App, cluster: &Cluster) -> Result<()> {
     Err(Error::invalid("members", why).with_code(ErrorCode::NoGroup))
 }
 
-async fn view(app: &App, group: Group) -> Result<GroupView> {
+/// The group with its newest backup, and those of its members that are not deleted.
+pub async fn view(app: &App, group: &Group) -> Result<dto::Group> {
     let mut conn = app.store.read().await?;
     let mut members = vec![];
     for id in &group.members {
-        members.extend(
-            store::clusters::get(&mut conn, id)
-                .await
-                .ok()
-                .filter(|c| services::clusters::require_not_deleted(c).is_ok()),
-        );
+        if let Ok(cluster) = store::clusters::get(&mut conn, id).await
+            && services::clusters::require_not_deleted(&cluster).is_ok()
+        {
+            members.push(cluster.name.to_string());
+        }
     }
-    let paging = Paging { limit: 1, ..Paging::default() };
-    let newest = store::groups::backups(&mut conn, &group.project, Some(&group.id), &paging)
-        .await?
-        .items
-        .pop();
     drop(conn);
-    let newest = match newest {
-        Some(group_backup) => Some(backup_view(app, group_backup).await?),
-        None => None,
-    };
-    Ok(GroupView { group, members, newest })
+    let paging = Paging { limit: 1, ..Paging::default() };
+    let newest = list_backups(app, &group.project, Some(&group.id), &paging).await?.items.pop();
+    Ok(dto::Group {
+        id: group.id.to_string(),
+        name: group.name.to_string(),
+        members,
+        size: group.members.len() as u64,
+        created_at: group.created_at,
+        last_backup: newest.map(backup_view),
+    })
+}
+
+async fn reply(app: &App, group: &Group) -> Result<Reply> {
+    Reply::tagged(etag(group), view(app, group).await?)
 }
 
 pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result<Group> {
@@ -154,25 +162,55 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
     if &group.project == project { Ok(group) } else { Err(Error::not_found("group", id_or_name)) }
 }
 
-pub async fn show(app: &App, project: &ProjectId, id_or_name: &str) -> Result<GroupView> {
-    view(app, resolve(app, project, id_or_name).await?).await
+/// Finds a group by ID or name, and sets it as the object for the audit log.
+pub(super) async fn find(call: &Call, id: &str) -> Result<Group> {
+    let group = resolve(&call.app, &call.project.id, id).await?;
+    call.on("group", group.id.as_str(), group.name.as_str());
+    Ok(group)
 }
 
-pub async fn list(app: &App, project: &ProjectId) -> Result<Vec<GroupView>> {
-    let groups = store::groups::list(&mut *app.store.read().await?, project).await?;
+pub async fn show_group(call: Call, id: String) -> Result<Reply> {
+    reply(&call.app, &resolve(&call.app, &call.project.id, &id).await?).await
+}
+
+pub async fn list_groups(call: Call) -> Result<dto::List<dto::Group>> {
+    let groups = store::groups::list(&mut *call.app.store.read().await?, &call.project.id).await?;
     let mut views = vec![];
-    for group in groups {
-        views.push(view(app, group).await?);
+    for group in &groups {
+        views.push(view(&call.app, group).await?);
     }
-    Ok(views)
+    call.query.page(views, |group| &group.id)
 }
 
 /// Deletes the group and its schedules. Its backups stay.
-pub async fn delete(app: &App, group: &Group) -> Result<()> {
-    let mut tx = app.store.begin_write().await?;
+pub async fn delete_group(call: Call, id: String) -> Result<()> {
+    let group = find(&call, &id).await?;
+    call.require_unchanged(&[&etag(&group)])?;
+    let mut tx = call.app.store.begin_write().await?;
     store::schedules::delete_of_group(&mut tx, &group.id).await?;
     store::groups::delete(&mut tx, &group.id).await?;
     store::commit(tx).await
+}
+
+pub async fn back_up_group(call: Call, id: String, request: dto::CreateBackup) -> Result<Plan> {
+    let group = find(&call, &id).await?;
+    new_backup::retention_days(&request)?;
+    if request.stop_nodes {
+        return Err(Error::invalid("stop_nodes", GROUP_REFUSAL));
+    }
+    let preview = call.preview(async {
+        let members = view(&call.app, &group).await?.members;
+        let summary = format!(
+            "the clusters {} will be backed up at one consistent point in time; writes will pause briefly",
+            members.join(", ")
+        );
+        Ok(Preview::of::<back_up_group::BackUpGroup>(summary).locking(group.id.as_str()))
+    });
+    let preview = preview.await?;
+    Ok(Plan::new(preview, async move {
+        let (group_backup, operation) = back_up(&call.app, &call.actor, &group, request).await?;
+        Ok(Reply::creating(operation, "group_backup", group_backup.id.as_str()))
+    }))
 }
 
 /// Backs up all members at the same point in time. An error names a member that is in use.
@@ -180,10 +218,11 @@ pub async fn back_up(
     app: &App,
     by: &Actor,
     group: &Group,
-    new: NewBackup,
+    new: dto::CreateBackup,
 ) -> Result<(GroupBackup, OperationId)> {
+    let retention_days = new_backup::retention_days(&new)?;
     let mut group_backup = group_backups::new_group_backup_record(app, group, new.description);
-    group_backup.retention_days = new.retention_days;
+    group_backup.retention_days = retention_days;
     group_backup.storages = new.storages;
     group_backup.copy_retention = new.copy_retention;
     if new.dual_region {
@@ -253,13 +292,50 @@ pub async fn resolve_backup(app: &App, project: &ProjectId, id: &str) -> Result<
     let id = GroupBackupId::parse(id).ok_or_else(missing)?;
     let group_backup = store::groups::backup(&mut *app.store.read().await?, &id).await?;
     if &group_backup.project == project {
-        backup_view(app, group_backup).await
+        with_parts(app, group_backup).await
     } else {
         Err(missing())
     }
 }
 
-async fn backup_view(app: &App, group_backup: GroupBackup) -> Result<GroupBackupView> {
+/// Finds a group backup by ID, and sets it as the object for the audit log.
+pub(super) async fn find_backup(call: &Call, id: &str) -> Result<GroupBackupView> {
+    let found = resolve_backup(&call.app, &call.project.id, id).await?;
+    call.on("group_backup", found.whole.id.as_str(), found.whole.group_name.as_str());
+    Ok(found)
+}
+
+pub async fn show_group_backup(call: Call, id: String) -> Result<dto::GroupBackup> {
+    find_backup(&call, &id).await.map(backup_view)
+}
+
+pub fn backup_view(view: GroupBackupView) -> dto::GroupBackup {
+    let restorable = view.is_restorable();
+    let part = |(part, found): (MemberBackup, Option<Backup>)| dto::GroupPart {
+        cluster: part.cluster_name,
+        backup_id: part.backup.to_string(),
+        backup: found.map(|b| {
+            let retention = RetentionExplanation::of_backup_alone(&b);
+            backup(b, retention)
+        }),
+    };
+    dto::GroupBackup {
+        id: view.whole.id.to_string(),
+        group: view.whole.group_name.to_string(),
+        status: view.whole.status.into(),
+        cancelled: view.whole.error.as_deref() == Some(CANCELLED),
+        restorable,
+        description: view.whole.description,
+        schedule: view.whole.schedule.map(|s| s.to_string()),
+        pinned: view.parts.iter().all(|(_, b)| b.as_ref().is_some_and(|b| b.pinned)),
+        created_at: view.whole.created_at,
+        finished_at: view.whole.finished_at,
+        parts: view.parts.into_iter().map(part).collect(),
+        error: view.whole.error,
+    }
+}
+
+async fn with_parts(app: &App, group_backup: GroupBackup) -> Result<GroupBackupView> {
     group_backups::with_status(&mut *app.store.read().await?, group_backup).await
 }
 
@@ -288,12 +364,18 @@ pub(crate) async fn summarize_backups(conn: &mut Tx, group: &Group) -> Result<Gr
     Ok(summary)
 }
 
+pub async fn pin_group_backup(call: Call, id: String) -> Result<dto::GroupBackup> {
+    set_pinned(&call, &id, true).await
+}
+
+pub async fn unpin_group_backup(call: Call, id: String) -> Result<dto::GroupBackup> {
+    set_pinned(&call, &id, false).await
+}
+
 /// Pins or unpins the backups of all members.
-pub async fn set_pinned(
-    app: &App,
-    group_backup: &GroupBackupView,
-    pinned: bool,
-) -> Result<GroupBackupView> {
+async fn set_pinned(call: &Call, id: &str, pinned: bool) -> Result<dto::GroupBackup> {
+    let app = &call.app;
+    let group_backup = find_backup(call, id).await?;
     let mut tx = app.store.begin_write().await?;
     for (part, _) in &group_backup.parts {
         match store::backups::get(&mut tx, &part.backup).await {
@@ -303,7 +385,14 @@ pub async fn set_pinned(
         }
     }
     store::commit(tx).await?;
-    backup_view(app, group_backup.whole.clone()).await
+    with_parts(app, group_backup.whole).await.map(backup_view)
+}
+
+pub async fn list_group_backups(call: Call, id: String) -> Result<dto::List<dto::GroupBackup>> {
+    let group = find(&call, &id).await?;
+    let paging = call.query.paging()?;
+    let page = list_backups(&call.app, &group.project, Some(&group.id), &paging).await?;
+    Ok(list(page, backup_view))
 }
 
 pub async fn list_backups(
@@ -316,103 +405,7 @@ pub async fn list_backups(
         store::groups::backups(&mut *app.store.read().await?, project, group, paging).await?;
     let mut items = vec![];
     for group_backup in page.items {
-        items.push(backup_view(app, group_backup).await?);
+        items.push(with_parts(app, group_backup).await?);
     }
     Ok(Page { items, next: page.next })
-}
-
-/// Where to restore a group backup.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum GroupRestoreTarget {
-    /// Into the members, replacing their data.
-    Members,
-    /// Into new clusters. Each has the member's name with this suffix.
-    New { suffix: String },
-}
-
-/// Plans the restore of each member. Fails unless all their backups are good and of the same point
-/// in time.
-pub async fn plan_restore(
-    app: &App,
-    project: &ProjectId,
-    from: &GroupBackupView,
-    into: &GroupRestoreTarget,
-) -> Result<Vec<PlannedRestore>> {
-    if !from.is_restorable() {
-        let why = from
-            .whole
-            .error
-            .clone()
-            .unwrap_or_else(|| "one of its backups was deleted or is damaged".into());
-        let backup = format!(
-            "the backup of group {} from {}",
-            from.whole.group_name,
-            from.whole.created_at.format_utc()
-        );
-        let sentence = format!(
-            "{backup} cannot be restored as a group: {why}; restore its backups one by one instead"
-        );
-        return Err(Error::conflict(ErrorCode::NotRestorable, sentence));
-    }
-    let mut plans = vec![];
-    for (part, _) in &from.parts {
-        let mut request =
-            RestoreRequest { backup: Some(part.backup.to_string()), ..RestoreRequest::default() };
-        match into {
-            GroupRestoreTarget::Members => request.to = Some(part.cluster.to_string()),
-            GroupRestoreTarget::New { suffix } => {
-                request.new = Some(format!("{}{suffix}", part.cluster_name))
-            }
-        }
-        plans.push(
-            restores::plan(app, project, &request)
-                .await
-                .map_err(|e| e.context(part.cluster_name.clone()))?,
-        );
-    }
-    Ok(plans)
-}
-
-/// Restores all members together. An error names a member that is in use.
-pub async fn restore(
-    app: &App,
-    by: &Actor,
-    from: &GroupBackupView,
-    plans: Vec<PlannedRestore>,
-) -> Result<OperationId> {
-    let mut prepared = vec![];
-    // The members' restores share this ID, by which they wait for each other. It is no group's ID.
-    let group = RestoreId::new().to_string();
-    for planned in plans {
-        prepared
-            .push(restores::prepare(app, by, &from.whole.project, planned, Some(&group)).await?);
-    }
-    let mut tx = app.store.begin_write().await?;
-    let mut member_restores = vec![];
-    for member in prepared {
-        let restore = member.row.id.clone();
-        let target = member.row.target_name.clone();
-        member_restores.push(restore_group::MemberRestore {
-            restore,
-            target,
-            operation: member.write(app, &mut tx).await?,
-        });
-    }
-    let state =
-        restore_group::State { backup: from.whole.id.clone(), group, restores: member_restores };
-    let subject = submit::subject_of(
-        &from.whole.project,
-        from.whole.group_name.as_str(),
-        from.whole.group.as_str(),
-    );
-    let submit = submit::submission::<restore_group::RestoreGroup>(
-        &state,
-        Some(subject),
-        LockMode::Exclusive,
-        &by.name,
-    )?;
-    let operation = app.runner.submit_in(&mut tx, submit).await?;
-    store::commit(tx).await?;
-    app.runner.wake();
-    Ok(operation)
 }

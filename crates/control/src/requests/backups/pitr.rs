@@ -3,13 +3,17 @@
 //! The WAL archive is stored in parts, each of which covers a period.
 
 use crate::{
-    Actor, App,
+    App,
     ops::backups::set_pitr,
     plan::backups::{
         pitr::{self, Span},
         replay,
     },
-    requests::{backups::retention, submit},
+    requests::{
+        backups::retention,
+        call::{Call, Plan, Preview, Reply},
+        clusters::lookup::cluster_etag,
+    },
     services::{
         backups::{
             cluster_storages, copies,
@@ -19,9 +23,11 @@ use crate::{
         storages::{self, repositories, undeletable},
     },
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, OperationId, Result, StorageId, Time,
+    ClusterId, Error, ErrorCode, Result, StorageId, Time,
     cluster::Cluster,
+    text::pluralize,
     wal::{PitrConfig, WalChainBreak, WalPart},
 };
 use mainstay_rpc::verbs::{DeleteOutcome, DeleteSnapshots};
@@ -116,20 +122,46 @@ pub(crate) async fn view_by_id(
     })
 }
 
-/// The options of `cluster pitr`.
-#[derive(Debug, Clone, Default)]
-pub struct PitrRequest {
-    pub on: bool,
-    /// Names or IDs. Empty keeps the current ones, or means the cluster's storages.
-    pub storages: Vec<String>,
-    pub keep_days: Option<i64>,
+pub async fn show_point_in_time(call: Call, id: String) -> Result<Reply> {
+    let cluster = call.cluster(&id).await?;
+    Reply::tagged(cluster_etag(&cluster), point_in_time(view(&call.app, &cluster).await?))
+}
+
+pub fn gap(span: Span) -> dto::Gap {
+    dto::Gap { from: span.from, to: span.to }
+}
+
+pub fn point_in_time(view: View) -> dto::PointInTime {
+    let window = view.window();
+    let gaps = view.gaps();
+    let place = |p: StorageArchiveView| dto::LogStorage {
+        storage: p.storage_name,
+        to: p.to,
+        trouble: p.error,
+    };
+    dto::PointInTime {
+        on: view.config.is_some(),
+        keep_days: view.config.map(|k| k.keep_days),
+        from: window.map(|w| w.from),
+        to: window.map(|w| w.to),
+        gaps: gaps.into_iter().map(gap).collect(),
+        replayed_to: view.replayed_to,
+        storages: view.storages.into_iter().map(place).collect(),
+        waiting: view.pending_reason,
+        trouble: view.error,
+        breaks: view
+            .breaks
+            .into_iter()
+            .map(|b| dto::LogBreak { at: b.at, sentence: b.sentence })
+            .collect(),
+    }
 }
 
 /// Returns the settings that the request leads to; `None` turns point-in-time recovery off.
 pub async fn resolve_config(
     app: &App,
     cluster: &Cluster,
-    request: &PitrRequest,
+    request: &dto::SetPointInTime,
 ) -> Result<Option<PitrConfig>> {
     clusters::require_running(cluster)?;
     if cluster.pitr.is_none() {
@@ -176,21 +208,26 @@ pub async fn resolve_config(
     Ok(Some(PitrConfig { storages: chosen, keep_days }))
 }
 
-/// Starts the operation that applies the request. If the request names no storages, the base backup
-/// may fail in the cluster's off-site storages.
-pub async fn set(
-    app: &App,
-    by: &Actor,
-    cluster: &Cluster,
-    request: &PitrRequest,
-) -> Result<OperationId> {
-    let config = resolve_config(app, cluster, request).await?;
-    let uses_default_storages = request.storages.is_empty();
-    let optional = if uses_default_storages {
-        cluster_storages::load_offsite_ids(&mut *app.store.read().await?, cluster).await?
+/// If the request names no storages, the base backup may fail in the cluster's off-site storages.
+pub async fn set_point_in_time(
+    call: Call,
+    id: String,
+    request: dto::SetPointInTime,
+) -> Result<Plan> {
+    let cluster = call.unchanged_cluster(&id).await?;
+    let config = resolve_config(&call.app, &cluster, &request).await?;
+    let optional = if request.storages.is_empty() {
+        cluster_storages::load_offsite_ids(&mut *call.app.store.read().await?, &cluster).await?
     } else {
         vec![]
     };
+    let hidden_steps: &[&'static str] = match (request.on, cluster.pitr.is_some()) {
+        (true, false) => &["last_wal"],
+        (true, true) => &["last_wal", "base"],
+        (false, _) => &["base"],
+    };
+    let change = describe_change(cluster.pitr.as_ref(), config.as_ref());
+    let preview = Preview::in_cluster::<set_pitr::SetPitr>(&cluster, &change).hiding(hidden_steps);
     let state = set_pitr::State {
         cluster: cluster.id.clone(),
         keeping: config,
@@ -199,7 +236,39 @@ pub async fn set(
         base: None,
         optional,
     };
-    submit::submit::<set_pitr::SetPitr>(app, by, cluster, &state).await
+    Ok(Plan::submit::<set_pitr::SetPitr>(call, cluster, state, preview))
+}
+
+/// Says what changes, and what that means for the recovery window. `None` means that PITR is off.
+fn describe_change(before: Option<&PitrConfig>, after: Option<&PitrConfig>) -> String {
+    let Some(after) = after else {
+        return "point-in-time recovery (PITR) will be disabled; from then on, only backups can be restored".into();
+    };
+    let Some(before) = before else {
+        return "point-in-time recovery (PITR) will be enabled; the recovery window will start with the next backup".into();
+    };
+    let added = after.storages.iter().filter(|id| !before.storages.contains(id)).count();
+    let removed = before.storages.iter().filter(|id| !after.storages.contains(id)).count();
+    let mut parts: Vec<String> = vec!["point-in-time recovery (PITR) will stay enabled".into()];
+    if after.keep_days != before.keep_days {
+        let days = pluralize(after.keep_days, "day");
+        parts.push(format!("it will keep {days} instead of {}", before.keep_days));
+    }
+    if added > 0 {
+        parts.push(format!("the WAL will be archived to {}", pluralize(added, "new storage")));
+    }
+    if removed > 0 {
+        parts.push(format!("archiving to {} will stop", pluralize(removed, "storage")));
+    }
+    if parts.len() == 1 {
+        parts.push("no setting will change".into());
+    }
+    let window = if removed > 0 || after.keep_days < before.keep_days {
+        "the recovery window may get shorter"
+    } else {
+        "the recovery window will be kept"
+    };
+    format!("{}; {window}", parts.join("; "))
 }
 
 /// Deletes the parts that end before the oldest backup that is kept, as no restore needs them.
@@ -242,4 +311,23 @@ pub async fn delete_expired_wal(app: &App, cluster: &Cluster) -> Result<usize> {
         count += parts.len();
     }
     Ok(count)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{PitrConfig, describe_change};
+
+    #[test]
+    fn a_change_says_whether_the_window_is_kept() {
+        let week = PitrConfig { storages: vec![], keep_days: 7 };
+        for (keep_days, end) in [
+            (7, "no setting will change; the recovery window will be kept"),
+            (14, "14 days instead of 7; the recovery window will be kept"),
+            (1, "1 day instead of 7; the recovery window may get shorter"),
+        ] {
+            let after = PitrConfig { storages: vec![], keep_days };
+            let summary = describe_change(Some(&week), Some(&after));
+            assert!(summary.ends_with(end), "{summary}");
+        }
+    }
 }

@@ -226,26 +226,8 @@ pub async fn describe_manual_default(app: &App, cluster: &ClusterId) -> Result<S
         .map_or_else(days, |n| format!("while it is one of the newest {n}")))
 }
 
-pub fn validate_policy(policy: &BackupPolicy) -> Result<()> {
-    let range = 1..=1000;
-    if policy.manual_keep_last.is_some_and(|n| !range.contains(&n)) {
-        return Err(Error::invalid(
-            "manual_keep_last",
-            "the number of manual backups to keep must be 1 to 1000, or empty",
-        ));
-    }
-    if !range.contains(&policy.min_keep) {
-        return Err(Error::invalid(
-            "min_keep",
-            "the number of backups that are always kept must be 1 to 1000",
-        ));
-    }
-    Ok(())
-}
-
 /// Saves the policy and applies it at once: the user has seen and confirmed what it deletes.
 pub async fn set_policy(app: &App, cluster: &Cluster, policy: &BackupPolicy) -> Result<()> {
-    validate_policy(policy)?;
     let mut tx = app.store.begin_write().await?;
     store::retention::put_policy(&mut tx, &cluster.id, policy).await?;
     store::commit(tx).await?;
@@ -267,8 +249,7 @@ pub async fn apply(app: &App, cluster: &Cluster) -> Result<AnnouncedCounts> {
 
 /// Returns the backups that would be deleted now.
 pub async fn preview_current_policy(app: &App, cluster: &ClusterId) -> Result<Preview> {
-    let policy = store::retention::policy(&mut *app.store.read().await?, cluster).await?;
-    preview(app, cluster, &policy).await
+    preview(app, cluster, &policy(app, cluster).await?).await
 }
 
 /// Cancels the announced deletion of a backup and pins it, as the policy would delete it again. For

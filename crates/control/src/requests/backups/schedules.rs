@@ -5,24 +5,29 @@
 
 use crate::{
     App,
-    plan::backups::schedule,
+    plan::backups::{count_forecast, schedule},
+    requests::{
+        backups::groups,
+        call::{Call, Reply, etag},
+        text_fields::stored_text,
+    },
     services::{
         backups::{cluster_storages, cold, copies, group_backups},
         clusters,
     },
 };
 use jiff::tz::TimeZone;
+use mainstay_api_types::{self as dto, SetSchedule};
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, Name, OptionalExtension, ProjectId, Result, ScheduleId,
     StorageId, Time,
     backup::BackupStatus,
     cluster::Cluster,
     retention::{Gfs, Retention},
-    schedule::{OverlapPolicy, Schedule, ScheduleOwner, ScheduleRun, TimeOfDay, Timing, Weekday},
+    schedule::{OverlapPolicy, Schedule, ScheduleOwner, ScheduleRun, Timing},
 };
 use mainstay_operations::Tx;
 use mainstay_store as store;
-use mainstay_store::{Page, Paging};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The default name, also that of a new cluster's schedule.
@@ -35,46 +40,6 @@ const MAX_SCHEDULES: usize = 20;
 /// How many upcoming and past runs are shown.
 const NEXT_RUNS_SHOWN: usize = 5;
 const LAST_RUNS_SHOWN: i64 = 10;
-
-/// The options of `schedule set`. `None` keeps the current value, or means the default for a new
-/// schedule.
-#[derive(Debug, Clone, Default)]
-pub struct SetSchedule {
-    pub name: Option<String>,
-    pub days: Option<BTreeSet<Weekday>>,
-    pub times: Option<ScheduleTimes>,
-    pub time_zone: Option<String>,
-    /// Replaces the whole retention. The next two options change parts of it.
-    pub retention: Option<Retention>,
-    pub retention_days: Option<i64>,
-    pub keep_last: Option<u32>,
-    /// Names or IDs.
-    pub storages: Option<Vec<String>>,
-    /// Replaces all values. `None` keeps the current ones, as far as they still apply.
-    pub copy_retention: Option<BTreeMap<String, i64>>,
-    pub overlap: Option<OverlapPolicy>,
-    pub stop_nodes: Option<bool>,
-}
-
-/// Times of day: with minutes, or only hours for older clients.
-#[derive(Debug, Clone)]
-pub enum ScheduleTimes {
-    All(BTreeSet<TimeOfDay>),
-    Hours(BTreeSet<u8>),
-}
-
-/// A schedule with its runs.
-#[derive(Debug, Clone)]
-pub struct ScheduleView {
-    pub schedule: Schedule,
-    /// Names. A deleted storage is shown by its ID.
-    pub storages: Vec<String>,
-    /// In days, by storage name.
-    pub copy_retention: BTreeMap<String, i64>,
-    pub next_runs: Vec<Time>,
-    /// Newest first, each with the status of its backup.
-    pub last_runs: Vec<(ScheduleRun, Option<BackupStatus>)>,
-}
 
 pub(crate) fn timing_rules(app: &App) -> schedule::Rules {
     schedule::Rules {
@@ -102,12 +67,13 @@ pub fn default_timing() -> Timing {
     }
 }
 
-/// Returns the schedule that a new cluster would get. Nothing is saved.
+/// Returns the schedule that a new cluster would get, and the names of its storages. Nothing is
+/// saved.
 pub(crate) async fn plan_first_schedule(
     app: &App,
     cluster: &Cluster,
     request: SetSchedule,
-) -> Result<ScheduleView> {
+) -> Result<(Schedule, Vec<String>)> {
     // This transaction is never committed.
     let mut tx = app.store.begin_write().await?;
     let usual = cluster_storages::load_ids(&mut tx, cluster)
@@ -119,7 +85,8 @@ pub(crate) async fn plan_first_schedule(
     let (schedule, _) =
         apply_request(app, &mut tx, &cluster.project, cluster.into(), request).await?;
     drop(tx);
-    view(app, schedule).await
+    let storages = view(app, &schedule).await?.storages;
+    Ok((schedule, storages))
 }
 
 /// Inserts the schedule of a new cluster, in the transaction that creates the cluster. It also
@@ -223,12 +190,58 @@ fn new_schedule(
 
 // ---- changes ----
 
+/// Fails if the request has options that cannot be combined.
+pub fn validate(request: &SetSchedule) -> Result<()> {
+    if request.days.is_some() && request.every_day {
+        return Err(Error::invalid("every_day", "choose either some days or every day"));
+    }
+    if request.hours.is_some() && request.times.is_some() {
+        return Err(Error::invalid("times", "hours and times cannot be combined"));
+    }
+    if request.every_hour && (request.hours.is_some() || request.times.is_some()) {
+        return Err(Error::invalid(
+            "every_hour",
+            "every_hour cannot be combined with hours or times",
+        ));
+    }
+    let has_number = request.retention_days.is_some() || request.keep_last.is_some();
+    if request.retention.is_some() && has_number {
+        return Err(Error::invalid(
+            "retention",
+            "retention rules cannot be combined with a number of days or of backups to keep",
+        ));
+    }
+    Ok(())
+}
+
+pub async fn set_schedule(call: Call, id: String, request: SetSchedule) -> Result<Reply> {
+    let schedule = set(&call.app, &call.cluster(&id).await?, request).await?;
+    let stop = stop_note(&call.app, &schedule).await;
+    Ok(reply(&call.app, &schedule).await?.warn(stop))
+}
+
+pub async fn set_group_schedule(call: Call, id: String, request: SetSchedule) -> Result<Reply> {
+    let schedule = set(&call.app, &groups::find(&call, &id).await?, request).await?;
+    reply(&call.app, &schedule).await
+}
+
+/// Returns a note on how long each backup stops the nodes, or `None` if it does not stop them. If
+/// such a backup would fail now, the note says so, as that must not prevent saving the schedule.
+async fn stop_note(app: &App, schedule: &Schedule) -> Option<String> {
+    let cluster = schedule.owner.cluster().filter(|_| schedule.stop_nodes)?;
+    Some(match cold::expected_stop(app, cluster).await {
+        Ok(stop) => format!("for each backup, {}", stop.sentence),
+        Err(e) => format!("each backup stops all nodes, and would fail now: {}", e.message),
+    })
+}
+
 /// Creates or changes the schedule with this name.
 pub async fn set(
     app: &App,
     owner: impl Into<ScheduleOwner>,
     request: SetSchedule,
-) -> Result<ScheduleView> {
+) -> Result<Schedule> {
+    validate(&request)?;
     let owner = owner.into();
     let mut tx = app.store.begin_write().await?;
     let project = project_of(&mut tx, &owner).await?;
@@ -239,7 +252,7 @@ pub async fn set(
     }
     store::commit(tx).await?;
     app.signals.schedules_changed.notify_one();
-    view(app, schedule).await
+    Ok(schedule)
 }
 
 /// Returns the owner's project. Fails if the owner does not exist.
@@ -254,24 +267,63 @@ async fn project_of(tx: &mut Tx, owner: &ScheduleOwner) -> Result<ProjectId> {
     }
 }
 
-/// The next `count` runs of a schedule that is not saved.
-pub async fn preview(
-    app: &App,
-    owner: impl Into<ScheduleOwner>,
+pub async fn preview_schedule(
+    call: Call,
+    id: String,
     request: SetSchedule,
-    count: usize,
-) -> Result<(Schedule, Vec<Time>)> {
+) -> Result<dto::SchedulePreview> {
+    let owner = ScheduleOwner::from(&call.cluster(&id).await?);
+    preview(&call, owner, request).await
+}
+
+pub async fn preview_group_schedule(
+    call: Call,
+    id: String,
+    request: SetSchedule,
+) -> Result<dto::SchedulePreview> {
+    let owner = ScheduleOwner::from(&groups::find(&call, &id).await?);
+    preview(&call, owner, request).await
+}
+
+/// Shows the next runs of a schedule, and how many backups it keeps after a year. Nothing is saved.
+async fn preview(
+    call: &Call,
+    owner: ScheduleOwner,
+    request: SetSchedule,
+) -> Result<dto::SchedulePreview> {
+    let app = &call.app;
+    let count = call.query.number("count")?.unwrap_or(NEXT_RUNS_SHOWN as u64);
+    validate(&request)?;
     if !(1..=100).contains(&count) {
         return Err(Error::invalid("count", "a preview can show 1 to 100 runs"));
     }
     // This transaction is never committed.
-    let owner = owner.into();
     let mut tx = app.store.begin_write().await?;
     let project = project_of(&mut tx, &owner).await?;
     let (schedule, _) = apply_request(app, &mut tx, &project, owner, request).await?;
     drop(tx);
-    let runs = schedule::upcoming(&schedule.timing, app.now(), count)?;
-    Ok((schedule, runs))
+    let timing = &schedule.timing;
+    let next_runs = schedule::upcoming(timing, app.now(), count as usize)?;
+    let forecast = count_forecast::in_a_year(timing, &schedule.retention, app.now())?;
+    let (cluster, group) = owner_names(&schedule);
+    let stop = stop_note(app, &schedule).await;
+    let days = |since: Time| (forecast.at.micros() - since.micros()) / 86_400_000_000;
+    let local_times = next_runs.iter().map(|at| schedule::format_local_time(timing, *at));
+    let on_the_wall = local_times.collect::<Result<_>>()?;
+    Ok(dto::SchedulePreview {
+        in_a_year: Some(dto::YearForecast {
+            backups: forecast.backups,
+            oldest_days: forecast.oldest.map_or(0, days),
+        }),
+        name: schedule.name.to_string(),
+        cluster,
+        group,
+        sentence: timing.to_string(),
+        on_the_wall,
+        time_zone: timing.time_zone.clone(),
+        next_runs,
+        stop,
+    })
 }
 
 async fn require_cold_backup_support(app: &App, tx: &mut Tx, owner: &ScheduleOwner) -> Result<()> {
@@ -311,17 +363,7 @@ async fn apply_request(
         ..old.unwrap_or_else(|| new_schedule(app, project, owner, name, vec![]))
     };
     let before = schedule.timing.clone();
-    let days = request.days.unwrap_or_else(|| before.days.clone());
-    let zone = request.time_zone.as_deref().unwrap_or(&before.time_zone);
-    schedule.timing = match request.times {
-        Some(ScheduleTimes::All(times)) => Timing::from_times(days, times, zone)?,
-        // An older client that sends back the hours that it has read does not mean to remove the
-        // minutes.
-        Some(ScheduleTimes::Hours(hours)) if hours != before.hours => {
-            Timing::new(days, hours, zone)?
-        }
-        _ => Timing::from_times(days, before.times(), zone)?,
-    };
+    schedule.timing = changed_timing(&before, &request)?;
     schedule.overlap = request.overlap.unwrap_or(schedule.overlap);
     schedule.stop_nodes = request.stop_nodes.unwrap_or(schedule.stop_nodes);
     if request.stop_nodes == Some(true) {
@@ -340,6 +382,29 @@ async fn apply_request(
         schedule::reset_due_times(&mut schedule, app.now(), timing_rules(app))?;
     }
     Ok((schedule, is_new))
+}
+
+/// Returns the timing with the days, times and time zone that the request gives.
+fn changed_timing(before: &Timing, request: &SetSchedule) -> Result<Timing> {
+    let days: BTreeSet<_> = match &request.days {
+        Some(days) => days.iter().copied().collect(),
+        None if request.every_day => Timing::every_day(),
+        None => before.days.clone(),
+    };
+    let hours: BTreeSet<u8> = match &request.hours {
+        Some(hours) => hours.iter().copied().collect(),
+        None if request.every_hour => Timing::every_hour(),
+        None => before.hours.clone(),
+    };
+    let zone = request.time_zone.as_deref().unwrap_or(&before.time_zone);
+    match &request.times {
+        Some(times) => {
+            Timing::from_times(days, times.iter().copied().collect::<BTreeSet<_>>(), zone)
+        }
+        None if hours != before.hours => Timing::new(days, hours, zone),
+        // A client that sends back the hours that it has read does not mean to remove the minutes.
+        None => Timing::from_times(days, before.times(), zone),
+    }
 }
 
 /// Returns the retention of copies, where it is shorter than that of the backups.
@@ -414,8 +479,18 @@ fn validate_retention(retention: &Retention) -> Result<()> {
     Ok(())
 }
 
+pub async fn pause_schedule(call: Call, id: String) -> Result<Reply> {
+    let schedule = find_unchanged(&call, &id).await?;
+    reply(&call.app, &set_enabled(&call.app, &schedule, false).await?).await
+}
+
+pub async fn resume_schedule(call: Call, id: String) -> Result<Reply> {
+    let schedule = find_unchanged(&call, &id).await?;
+    reply(&call.app, &set_enabled(&call.app, &schedule, true).await?).await
+}
+
 /// Pauses or resumes the schedule. Runs during a pause are not made up for.
-pub async fn set_enabled(app: &App, schedule: &Schedule, enabled: bool) -> Result<ScheduleView> {
+pub async fn set_enabled(app: &App, schedule: &Schedule, enabled: bool) -> Result<Schedule> {
     let mut tx = app.store.begin_write().await?;
     let mut schedule = store::schedules::get(&mut tx, &schedule.id).await?;
     // This fails if the owner was deleted.
@@ -427,12 +502,13 @@ pub async fn set_enabled(app: &App, schedule: &Schedule, enabled: bool) -> Resul
     }
     store::commit(tx).await?;
     app.signals.schedules_changed.notify_one();
-    view(app, schedule).await
+    Ok(schedule)
 }
 
 /// Deletes the schedule. Its backups stay, with their retention.
-pub async fn remove(app: &App, schedule: &Schedule) -> Result<()> {
-    let mut tx = app.store.begin_write().await?;
+pub async fn remove_schedule(call: Call, id: String) -> Result<()> {
+    let schedule = find_unchanged(&call, &id).await?;
+    let mut tx = call.app.store.begin_write().await?;
     store::schedules::delete(&mut tx, &schedule.id).await?;
     store::commit(tx).await
 }
@@ -447,28 +523,77 @@ pub async fn resolve(app: &App, project: &ProjectId, id: &str) -> Result<Schedul
     if &schedule.project == project { Ok(schedule) } else { Err(missing()) }
 }
 
-/// The schedules of the project, or of one cluster or group.
-pub async fn list(
-    app: &App,
-    project: &ProjectId,
-    owner: Option<&ScheduleOwner>,
-    paging: &Paging,
-) -> Result<Page<ScheduleView>> {
-    let page = store::schedules::list(
-        &mut *app.store.read().await?,
-        project,
-        owner.map(ScheduleOwner::id),
-        paging,
-    )
-    .await?;
-    let mut items = Vec::with_capacity(page.items.len());
-    for schedule in page.items {
-        items.push(view(app, schedule).await?);
+/// Finds a schedule by ID, and sets it as the object for the audit log.
+async fn find(call: &Call, id: &str) -> Result<Schedule> {
+    let schedule = resolve(&call.app, &call.project.id, id).await?;
+    let name = format!("{} of {}", schedule.name, schedule.owner.name());
+    match schedule.owner.cluster() {
+        Some(cluster) => call.on_part(cluster, "schedule", schedule.id.as_str(), &name),
+        None => call.on("schedule", schedule.id.as_str(), &name),
     }
-    Ok(Page { items, next: page.next })
+    Ok(schedule)
 }
 
-pub async fn view(app: &App, schedule: Schedule) -> Result<ScheduleView> {
+async fn find_unchanged(call: &Call, id: &str) -> Result<Schedule> {
+    let schedule = find(call, id).await?;
+    call.require_unchanged(&[&schedule_etag(&schedule)])?;
+    Ok(schedule)
+}
+
+/// ETag of a schedule: changes with its settings, not with its runs.
+fn schedule_etag(schedule: &Schedule) -> String {
+    let switches = (schedule.overlap, schedule.enabled, schedule.stop_nodes);
+    etag(&(
+        &schedule.id,
+        &schedule.timing,
+        &schedule.retention,
+        &schedule.storages,
+        &schedule.copy_retention,
+        switches,
+    ))
+}
+
+async fn reply(app: &App, schedule: &Schedule) -> Result<Reply> {
+    Reply::tagged(schedule_etag(schedule), view(app, schedule).await?)
+}
+
+pub async fn show_schedule(call: Call, id: String) -> Result<Reply> {
+    reply(&call.app, &find(&call, &id).await?).await
+}
+
+pub async fn list_schedules(call: Call) -> Result<dto::List<dto::Schedule>> {
+    match (call.query.get("cluster"), call.query.get("group")) {
+        (Some(_), Some(_)) => Err(Error::invalid("group", "cluster and group cannot be combined")),
+        (Some(name), None) => list_cluster_schedules(call.clone(), name.into()).await,
+        (None, Some(name)) => list_group_schedules(call.clone(), name.into()).await,
+        (None, None) => list(&call, None).await,
+    }
+}
+
+pub async fn list_cluster_schedules(call: Call, id: String) -> Result<dto::List<dto::Schedule>> {
+    list(&call, Some(call.cluster(&id).await?.id.as_str())).await
+}
+
+pub async fn list_group_schedules(call: Call, id: String) -> Result<dto::List<dto::Schedule>> {
+    list(&call, Some(groups::find(&call, &id).await?.id.as_str())).await
+}
+
+/// The schedules of the project, or of the cluster or group with the ID `owner`.
+async fn list(call: &Call, owner: Option<&str>) -> Result<dto::List<dto::Schedule>> {
+    let app = &call.app;
+    let paging = call.query.paging()?;
+    let project = &call.project.id;
+    let page =
+        store::schedules::list(&mut *app.store.read().await?, project, owner, &paging).await?;
+    let mut items = vec![];
+    for schedule in &page.items {
+        items.push(view(app, schedule).await?);
+    }
+    Ok(dto::List { items, next: page.next })
+}
+
+/// The schedule with its next and last runs. A deleted storage is shown by its ID.
+pub async fn view(app: &App, schedule: &Schedule) -> Result<dto::Schedule> {
     let mut conn = app.store.read().await?;
     let mut names = Vec::new();
     let mut copy_retention = BTreeMap::new();
@@ -483,7 +608,14 @@ pub async fn view(app: &App, schedule: Schedule) -> Result<ScheduleView> {
     let mut last_runs = Vec::new();
     for run in store::schedules::runs(&mut conn, &schedule.id, LAST_RUNS_SHOWN).await? {
         let status = backup_status(&mut conn, &run).await?;
-        last_runs.push((run, status));
+        last_runs.push(dto::ScheduleRun {
+            at: run.scheduled_at,
+            status: run.status.into(),
+            reason: run.reason,
+            backup: run.backup.map(|id| id.to_string()),
+            group_backup: run.group_backup.map(|id| id.to_string()),
+            backup_status: status.map(Into::into),
+        });
     }
     let next_runs = match schedule.enabled {
         // An invalid time zone is reported by the run, not by the list.
@@ -492,7 +624,40 @@ pub async fn view(app: &App, schedule: Schedule) -> Result<ScheduleView> {
         }
         false => vec![],
     };
-    Ok(ScheduleView { schedule, storages: names, copy_retention, next_runs, last_runs })
+    let timing = &schedule.timing;
+    let (cluster, group) = owner_names(schedule);
+    let (waiting, waiting_actions, waiting_times) =
+        stored_text(schedule.waiting.as_deref(), &schedule.waiting_actions);
+    Ok(dto::Schedule {
+        id: schedule.id.to_string(),
+        name: schedule.name.to_string(),
+        cluster,
+        group,
+        enabled: schedule.enabled,
+        days: timing.days.iter().copied().map(Into::into).collect(),
+        hours: timing.hours.iter().copied().collect(),
+        times: timing.times().into_iter().collect(),
+        every_day: timing.is_every_day(),
+        every_hour: timing.is_every_hour(),
+        time_zone: timing.time_zone.clone(),
+        retention: schedule.retention.clone(),
+        storages: names,
+        copy_retention,
+        overlap: schedule.overlap.into(),
+        stop_nodes: schedule.stop_nodes,
+        next_runs,
+        last_runs,
+        waiting,
+        waiting_actions,
+        waiting_times,
+        created_at: schedule.created_at,
+    })
+}
+
+/// Names of the cluster and the group. One of them is set.
+fn owner_names(schedule: &Schedule) -> (Option<String>, Option<String>) {
+    let name = Some(schedule.owner.name().to_string());
+    if schedule.owner.group().is_some() { (None, name) } else { (name, None) }
 }
 
 /// The status of the backup that the run started, if it still exists.

@@ -3,7 +3,7 @@
 //! Facts are the input of the doctor's checks: plain data that is read once, so that the checks
 //! themselves do no I/O.
 
-pub mod backup_locks;
+mod backup_locks;
 mod clusters;
 mod installation;
 mod projects;
@@ -15,17 +15,18 @@ pub use projects::project_kit_facts;
 use crate::{
     Actor, App,
     plan::monitoring::doctor::{
-        self as planner, Acceptance, DoctorFinding, INSTALLATION, State, acceptance_key,
+        self as planner, Acceptance, DoctorFinding, INSTALLATION, Object, State, acceptance_key,
         checks::{CHECKS, Check, Test},
         facts::DoctorFacts,
     },
-    requests,
+    requests::{self, call::Call},
     services::{clusters::topology::cached_clusters, hosts},
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
     ActionKind, ClusterId, Error, HostId, Message, ProjectId, Result,
     error::{closest_name, sanitize},
-    project::Project,
+    manual,
 };
 use mainstay_store as store;
 use std::collections::HashSet;
@@ -35,24 +36,64 @@ const ACCEPTANCE_KEY_PREFIX: &str = "doctor_accepted/";
 const MAX_REASON_CHARS: usize = 500;
 
 /// One check on one object.
-pub struct Target {
-    pub check: &'static Check,
-    pub id: String,
-    pub name: String,
+struct Target {
+    check: &'static Check,
+    id: String,
+    name: String,
 }
 
-/// The findings of `only`, or of all projects that the caller sees. Those of hosts and the
-/// installation are for administrators.
-pub async fn examine(
-    app: &App,
-    by: &Actor,
-    only: Option<&ProjectId>,
-) -> Result<Vec<DoctorFinding>> {
+/// Findings about hosts and the installation are only for administrators.
+pub async fn run_doctor(call: Call) -> Result<dto::DoctorReport> {
+    let app = &call.app;
+    // The API has resolved `?project` to the caller's project. Without it, all are checked.
+    let only = call.query.get("project").map(|_| &call.project.id);
     let accepted = accepted_keys(app).await?;
     let mut findings =
-        with_facts(app, by, only, |facts| planner::examine(facts, &accepted)).await?;
+        with_facts(app, &call.actor, only, |facts| planner::examine(facts, &accepted)).await?;
     add_acceptances(app, &mut findings).await?;
-    Ok(findings)
+    let backup_locks = backup_locks::examine(app, &call.actor, only).await?;
+    Ok(dto::DoctorReport {
+        ready: findings.iter().all(|finding| finding.state == State::Accepted),
+        includes_installation: call.actor.administrator,
+        findings: findings.into_iter().map(finding_view).collect(),
+        backup_locks,
+    })
+}
+
+fn finding_view(source: DoctorFinding) -> dto::Finding {
+    let state = match source.state {
+        State::Open => dto::FindingState::Open,
+        State::Unknown => dto::FindingState::Unknown,
+        State::Accepted => dto::FindingState::Accepted,
+    };
+    dto::Finding {
+        code: source.check.code.into(),
+        state: state.into(),
+        title: source.check.title.into(),
+        remedy: source.check.remedy.into(),
+        object_kind: source.check.test.object_kind().into(),
+        count: source.count as u64,
+        objects: source.objects.into_iter().map(object_view).collect(),
+        manual_path: Some(manual::finding_path(source.check.code)),
+    }
+}
+
+fn object_view(source: Object) -> dto::FindingObject {
+    let Message { text: detail, actions, times } =
+        Message::new(source.gap.detail, source.gap.actions).with_times();
+    dto::FindingObject {
+        name: source.name,
+        project: source.project,
+        detail,
+        actions,
+        times,
+        command: source.gap.command,
+        accepted: source.acceptance.map(|acceptance| dto::FindingAcceptance {
+            by: acceptance.by,
+            at: acceptance.at,
+            reason: acceptance.reason,
+        }),
+    }
 }
 
 /// Gathers the facts that the caller may see, of the project `only` or of all, and passes them to
@@ -106,17 +147,12 @@ fn stored_key(object: &str, check: &Check) -> String {
 }
 
 /// Finds the check with this code, and the object that it is about. `name` is that of a cluster or
-/// a host. The object need not have the finding now.
-pub async fn resolve(
-    app: &App,
-    by: &Actor,
-    project: &Project,
-    code: &str,
-    name: Option<&str>,
-) -> Result<Target> {
+/// a host. The object need not have the finding now. It becomes the object for the audit log.
+async fn find_target(call: &Call, code: &str, name: Option<&str>) -> Result<Target> {
+    let Call { app, project, .. } = call;
     let check = find_check(code)?;
     let kind = check.test.object_kind();
-    if !by.administrator && matches!(check.test, Test::Host(_) | Test::Installation(_)) {
+    if !call.actor.administrator && matches!(check.test, Test::Host(_) | Test::Installation(_)) {
         return Err(Error::forbidden(format!(
             "the finding {code} requires an administrator of the installation"
         )));
@@ -149,6 +185,7 @@ pub async fn resolve(
             ));
         }
     };
+    call.on(kind, &id, &name);
     Ok(Target { check, id, name })
 }
 
@@ -170,8 +207,10 @@ fn doctor_hint(what: &str) -> Message {
 
 /// Records that the finding is accepted on purpose. Fails unless the object has it now. It also
 /// deletes the acceptances of clusters and hosts that no longer exist.
-pub async fn accept(app: &App, by: &Actor, target: &Target, reason: Option<&str>) -> Result<()> {
-    let reason = reason.map(str::trim).filter(|reason| !reason.is_empty());
+pub async fn accept_finding(call: Call, request: dto::AcceptFinding) -> Result<()> {
+    let Call { app, actor: by, .. } = &call;
+    let target = find_target(&call, &request.code, request.name.as_deref()).await?;
+    let reason = request.reason.as_deref().map(str::trim).filter(|reason| !reason.is_empty());
     if reason.is_some_and(|reason| {
         reason.chars().count() > MAX_REASON_CHARS || reason.contains(char::is_control)
     }) {
@@ -219,8 +258,9 @@ async fn orphaned_keys(app: &App) -> Result<HashSet<String>> {
 }
 
 /// Withdraws the acceptance. It also succeeds if the finding was not accepted.
-pub async fn reopen(app: &App, target: &Target) -> Result<()> {
-    let mut tx = app.store.begin_write().await?;
+pub async fn reopen_finding(call: Call, request: dto::ReopenFinding) -> Result<()> {
+    let target = find_target(&call, &request.code, request.name.as_deref()).await?;
+    let mut tx = call.app.store.begin_write().await?;
     store::kv::delete(&mut tx, &stored_key(&target.id, target.check)).await?;
     store::commit(tx).await
 }

@@ -3,13 +3,18 @@
 use crate::{
     App,
     plan::monitoring::notices::Draft,
+    requests::call::{Call, Reply, etag},
     services::monitoring::{alerts, notices},
 };
-use mainstay_drivers::notifier::{NotificationChannel, Notifier, NotifierSpec};
+use mainstay_api_types as dto;
+use mainstay_drivers::notifier::{
+    ChatService, EmailChannel, NotificationChannel, Notifier, NotifierSpec, WebhookChannel,
+};
 use mainstay_model::{
     ActionKind, AlertId, Error, ErrorCode, ErrorKind, Message, Name, NotifierId, OptionalExtension,
     ProjectId, Result, Secret,
     alert::{AlertCondition, AlertKind},
+    error::sanitize,
     manual,
     notification::{EventFilter, Notification, NotificationKind},
 };
@@ -17,7 +22,7 @@ use mainstay_operations::Tx;
 use mainstay_store as store;
 use mainstay_store::{
     notifiers::NotifierRow,
-    outbox::{Counts, Delivery},
+    outbox::{Delivery, DeliveryStatus},
 };
 use std::{net::SocketAddr, sync::Arc};
 
@@ -25,33 +30,6 @@ use std::{net::SocketAddr, sync::Arc};
 const MAX_NOTIFIERS: usize = 20;
 /// How many undelivered notifications are shown.
 const UNDELIVERED_SHOWN: i64 = 20;
-
-/// The options of `notifier add`.
-#[derive(Debug, Clone)]
-pub struct NewNotifier {
-    pub name: String,
-    pub channel: NotificationChannel,
-    pub secret: Option<Secret>,
-    pub events: EventFilter,
-}
-
-/// The options of `notifier set`; `None` changes nothing.
-#[derive(Debug, Clone, Default)]
-pub struct NotifierChange {
-    pub events: Option<EventFilter>,
-    pub enabled: Option<bool>,
-    pub url: Option<String>,
-    pub secret: Option<Secret>,
-}
-
-/// A notifier with its undelivered notifications.
-#[derive(Debug, Clone)]
-pub struct NotifierView {
-    pub row: NotifierRow,
-    pub counts: Counts,
-    /// Newest first.
-    pub undelivered: Vec<Delivery>,
-}
 
 /// Checks the channel, and returns where it sends to. A server that does not respond is accepted,
 /// but not an address that is not allowed.
@@ -65,10 +43,68 @@ async fn validate_target(app: &App, spec: &NotifierSpec) -> Result<String> {
     Ok(notifier.target())
 }
 
-pub async fn add(app: &App, project: &ProjectId, new: NewNotifier) -> Result<NotifierRow> {
-    let name = Name::parse(&new.name)?;
-    validate_events(new.channel.kind(), &new.events)?;
-    let spec = NotifierSpec { name: new.name, channel: new.channel, secret: new.secret };
+/// Builds the channel for `request.kind`, and refuses the fields of other kinds. Chat services are
+/// webhooks with their own message format.
+fn parse_channel(request: &dto::AddNotifier) -> Result<NotificationChannel> {
+    let missing_field = |field: &str| {
+        Error::invalid(
+            field,
+            format!("a notification channel of kind {} requires {field}", sanitize(&request.kind)),
+        )
+    };
+    let refuse_fields = |given: &[(&str, bool)]| match given.iter().find(|(_, given)| *given) {
+        Some((field, _)) => Err(Error::invalid(
+            field,
+            format!("a notification channel of kind {} has no {field}", sanitize(&request.kind)),
+        )),
+        None => Ok(()),
+    };
+    let chat = ChatService::ALL.into_iter().find(|chat| chat.as_str() == request.kind);
+    match request.kind.as_str() {
+        kind if kind == "webhook" || chat.is_some() => {
+            refuse_fields(&[
+                ("smtp", request.smtp.is_some()),
+                ("from", request.from.is_some()),
+                ("to", !request.to.is_empty()),
+                ("username", request.username.is_some()),
+                ("password", request.password.is_some()),
+            ])?;
+            Ok(NotificationChannel::Webhook(WebhookChannel {
+                url: request.url.clone().ok_or_else(|| missing_field("url"))?,
+                ca: request.ca.clone(),
+                chat,
+            }))
+        }
+        "email" => {
+            refuse_fields(&[("url", request.url.is_some()), ("secret", request.secret.is_some())])?;
+            Ok(NotificationChannel::Email(EmailChannel {
+                smtp: request.smtp.clone().ok_or_else(|| missing_field("smtp"))?,
+                from: request.from.clone().ok_or_else(|| missing_field("from"))?,
+                to: request.to.clone(),
+                username: request.username.clone(),
+                ca: request.ca.clone(),
+            }))
+        }
+        other => Err(Error::invalid(
+            "kind",
+            format!(
+                "\"{}\" is not a kind of notification channel; use email, webhook, slack, discord, teams or ntfy (for a \
+                 heartbeat: a webhook with the event heartbeat)",
+                sanitize(other)
+            ),
+        )),
+    }
+}
+
+pub async fn add_notifier(call: Call, request: dto::AddNotifier) -> Result<Reply> {
+    let app = &call.app;
+    let project = &call.project.id;
+    let events = request.events.as_deref().map(EventFilter::parse).transpose()?.unwrap_or_default();
+    let channel = parse_channel(&request)?;
+    let name = Name::parse(&request.name)?;
+    validate_events(channel.kind(), &events)?;
+    let secret = request.secret.or(request.password).map(Secret::new);
+    let spec = NotifierSpec { name: request.name, channel, secret };
     let target = validate_target(app, &spec).await?;
     let row = NotifierRow {
         id: NotifierId::new(),
@@ -76,7 +112,7 @@ pub async fn add(app: &App, project: &ProjectId, new: NewNotifier) -> Result<Not
         name,
         kind: spec.channel.kind().into(),
         target,
-        events: new.events,
+        events,
         enabled: true,
         created_at: app.now(),
         delivered_at: None,
@@ -94,7 +130,8 @@ pub async fn add(app: &App, project: &ProjectId, new: NewNotifier) -> Result<Not
     }
     store::notifiers::insert(&mut tx, app.store.sealer(), &row, &spec_as_secret(&spec)?).await?;
     store::commit(tx).await?;
-    Ok(row)
+    call.on("notifier", row.id.as_str(), row.name.as_str());
+    reply(app, row).await
 }
 
 fn validate_events(kind: &str, events: &EventFilter) -> Result<()> {
@@ -225,20 +262,70 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
     }
 }
 
-pub async fn view(app: &App, row: NotifierRow) -> Result<NotifierView> {
+/// Finds a notifier by ID or name, and sets it as the object for the audit log.
+async fn find(call: &Call, id: &str) -> Result<NotifierRow> {
+    let row = resolve(&call.app, &call.project.id, id).await?;
+    call.on("notifier", row.id.as_str(), row.name.as_str());
+    Ok(row)
+}
+
+/// The notifier with its undelivered notifications, newest first.
+pub async fn view(app: &App, row: NotifierRow) -> Result<dto::Notifier> {
     let mut conn = app.store.read().await?;
     let counts = store::outbox::counts(&mut conn, &row.id).await?;
     let undelivered = store::outbox::undelivered(&mut conn, &row.id, UNDELIVERED_SHOWN).await?;
-    Ok(NotifierView { row, counts, undelivered })
+    let (failing_since, error) = row.failing.map(|failing| (failing.since, failing.error)).unzip();
+    Ok(dto::Notifier {
+        id: row.id.to_string(),
+        name: row.name.to_string(),
+        kind: row.kind,
+        target: row.target,
+        events: row.events.names(),
+        enabled: row.enabled,
+        created_at: row.created_at,
+        last_delivered_at: row.delivered_at,
+        failing_since,
+        error,
+        pending: counts.pending,
+        dead: counts.dead,
+        undelivered: undelivered.into_iter().map(undelivered_view).collect(),
+    })
 }
 
-pub async fn list(app: &App, project: &ProjectId) -> Result<Vec<NotifierView>> {
-    let rows = store::notifiers::list(&mut *app.store.read().await?, project).await?;
+fn undelivered_view(delivery: Delivery) -> dto::Undelivered {
+    let status = if delivery.status == DeliveryStatus::Dead { "dead" } else { "pending" };
+    dto::Undelivered {
+        delivery: delivery.notice.id.to_string(),
+        event: delivery.notice.kind.as_str().into(),
+        title: delivery.notice.title,
+        at: delivery.notice.at,
+        status: status.into(),
+        tries: delivery.tries,
+        error: delivery.error,
+    }
+}
+
+/// ETag of a notifier: changes with its settings, not with deliveries.
+fn notifier_etag(row: &NotifierRow) -> String {
+    etag(&(&row.id, &row.events, row.enabled, row.revision))
+}
+
+async fn reply(app: &App, row: NotifierRow) -> Result<Reply> {
+    let etag = notifier_etag(&row);
+    Reply::tagged(etag, view(app, row).await?)
+}
+
+pub async fn show_notifier(call: Call, id: String) -> Result<Reply> {
+    reply(&call.app, find(&call, &id).await?).await
+}
+
+pub async fn list_notifiers(call: Call) -> Result<dto::List<dto::Notifier>> {
+    let rows = store::notifiers::list(&mut *call.app.store.read().await?, &call.project.id).await?;
     let mut views = Vec::new();
     for row in rows {
-        views.push(view(app, row).await?);
+        views.push(view(&call.app, row).await?);
     }
-    Ok(views)
+    call.query.page(views, |notifier| &notifier.id)
 }
 
 /// Returns the enabled notifiers of all projects that want this kind of notification.
@@ -260,36 +347,50 @@ pub(crate) async fn subscribed_to(app: &App, kind: NotificationKind) -> Result<V
 async fn changed_spec(
     app: &App,
     row: &NotifierRow,
-    changes: &NotifierChange,
+    url: Option<&String>,
+    secret: Option<Secret>,
 ) -> Result<Option<NotifierSpec>> {
-    if changes.url.is_none() && changes.secret.is_none() {
+    if url.is_none() && secret.is_none() {
         return Ok(None);
     }
     let mut changed = decrypt_spec(app, &row.id).await?;
-    if let Some(url) = &changes.url {
+    if let Some(url) = url {
         let NotificationChannel::Webhook(webhook) = &mut changed.channel else {
             return Err(Error::invalid(
                 "url",
                 "an e-mail channel has no URL; for another mail server, add a new channel",
             ));
         };
-        if changed.secret.is_some() && changes.secret.is_none() {
+        if changed.secret.is_some() && secret.is_none() {
             let why = "a stored secret is never used with another URL; give the same secret or a new one together with the URL";
             return Err(Error::invalid("secret", why));
         }
         webhook.url.clone_from(url);
     }
-    changed.secret.clone_from(&changes.secret);
+    changed.secret = secret;
     Ok(Some(changed))
 }
 
 /// Changes the notifier. Notifications that are still queued go to the new URL. A change of the URL
-/// or the secret fails if another request has changed one of them since `row` was read.
-pub async fn set(app: &App, row: &NotifierRow, changes: NotifierChange) -> Result<NotifierRow> {
-    changes.events.iter().try_for_each(|events| validate_events(&row.kind, events))?;
-    let spec = changed_spec(app, row, &changes).await?;
+/// or the secret fails if another request has changed one of them meanwhile.
+pub async fn set_notifier(call: Call, id: String, request: dto::PatchNotifier) -> Result<Reply> {
+    let app = &call.app;
+    let row = find(&call, &id).await?;
+    call.require_unchanged(&[&notifier_etag(&row)])?;
+    // An e-mail channel has a password, and all others have a secret. Both are stored alike.
+    let (secret, wrong_field, wrong_value) = match row.kind.as_str() {
+        "email" => (request.password, "secret", request.secret),
+        _ => (request.secret, "password", request.password),
+    };
+    if wrong_value.is_some() {
+        let why = format!("a notification channel of kind {} has no {wrong_field}", row.kind);
+        return Err(Error::invalid(wrong_field, why));
+    }
+    let events = request.events.as_deref().map(EventFilter::parse).transpose()?;
+    events.iter().try_for_each(|events| validate_events(&row.kind, events))?;
+    let spec = changed_spec(app, &row, request.url.as_ref(), secret.map(Secret::new)).await?;
     let target = match &spec {
-        Some(spec) if changes.url.is_some() => Some(validate_target(app, spec).await?),
+        Some(spec) if request.url.is_some() => Some(validate_target(app, spec).await?),
         Some(spec) => Some(app.notifiers.open(spec, vec![])?.target()),
         None => None,
     };
@@ -306,9 +407,9 @@ pub async fn set(app: &App, row: &NotifierRow, changes: NotifierChange) -> Resul
         }
         row.revision += 1;
     }
-    row.events = changes.events.unwrap_or(row.events);
+    row.events = events.unwrap_or(row.events);
     row.target = target.unwrap_or(row.target);
-    row.enabled = changes.enabled.unwrap_or(row.enabled);
+    row.enabled = request.enabled.unwrap_or(row.enabled);
     retry_now(app, &mut row);
     store::notifiers::update(&mut tx, &row).await?;
     if let Some(spec) = &spec {
@@ -321,7 +422,7 @@ pub async fn set(app: &App, row: &NotifierRow, changes: NotifierChange) -> Resul
         .await?;
     }
     store::commit(tx).await?;
-    Ok(row)
+    reply(app, row).await
 }
 
 /// Lets queued notifications be sent now, as the change may have fixed the problem.
@@ -331,13 +432,29 @@ fn retry_now(app: &App, row: &mut NotifierRow) {
     }
 }
 
-pub async fn remove(app: &App, row: &NotifierRow) -> Result<()> {
+pub async fn remove_notifier(call: Call, id: String) -> Result<()> {
+    let app = &call.app;
+    let row = find(&call, &id).await?;
+    call.require_unchanged(&[&notifier_etag(&row)])?;
     let mut tx = app.store.begin_write().await?;
     alerts::clear(&mut tx, app.now(), AlertKind::NotifierUnwell, row.id.as_str()).await?;
     store::notifiers::delete(&mut tx, &row.id).await?;
     alerts::clear(&mut tx, app.now(), AlertKind::NotifierUnwell, &recipients_alert_object(&row.id))
         .await?;
     store::commit(tx).await
+}
+
+/// A refused notification is a result of the test, not an error.
+pub async fn test_notifier(call: Call, id: String) -> Result<Reply> {
+    let row = find(&call, &id).await?;
+    let refusals =
+        [ErrorKind::Unavailable, ErrorKind::TimedOut, ErrorKind::Failed, ErrorKind::Invalid];
+    let (ok, said) = match test(&call.app, &row).await {
+        Ok(response) => (true, response),
+        Err(e) if refusals.contains(&e.kind) => (false, e.message),
+        Err(e) => return Err(e),
+    };
+    Reply::checked(ok, dto::NotifierTest { notifier: row.name.to_string(), ok, said })
 }
 
 /// Sends a test message, bypassing the queue. Returns the server's answer.

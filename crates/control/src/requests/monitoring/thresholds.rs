@@ -1,6 +1,7 @@
 //! Thresholds of alerts, which can be set for a project or a cluster.
 
-use crate::App;
+use crate::requests::{call::Call, clusters::lookup};
+use mainstay_api_types as dto;
 use mainstay_model::{
     ClusterId, Error, ProjectId, Result,
     cluster::Cluster,
@@ -40,52 +41,63 @@ impl AllThresholds {
     }
 }
 
-/// A threshold and where it was set.
-pub struct ThresholdView {
-    pub row: &'static ThresholdSpec,
-    pub value: u64,
-    /// `cluster`, `project` or `default`.
-    pub from: &'static str,
+/// The cluster that the query parameter `cluster` names, if any.
+pub(super) async fn cluster_in_query(call: &Call) -> Result<Option<Cluster>> {
+    let Some(name) = call.query.get("cluster") else { return Ok(None) };
+    let cluster = lookup::resolve(&call.app, &call.project.id, name).await;
+    cluster.map(Some).map_err(|e| e.with_field("cluster"))
+}
+
+pub async fn show_thresholds(call: Call) -> Result<dto::Thresholds> {
+    let cluster = cluster_in_query(&call).await?;
+    let all = AllThresholds::read(&mut *call.app.store.read().await?).await?;
+    Ok(view(&all, &call.project.id, cluster.as_ref()))
 }
 
 /// Returns every threshold with the value that applies: the cluster's, else the project's, else the
 /// default.
-pub async fn view(
-    app: &App,
-    project: &ProjectId,
-    cluster: Option<&Cluster>,
-) -> Result<Vec<ThresholdView>> {
-    let all = AllThresholds::read(&mut *app.store.read().await?).await?;
+fn view(all: &AllThresholds, project: &ProjectId, cluster: Option<&Cluster>) -> dto::Thresholds {
     let of_cluster = cluster.map(|c| all.set_by(c.id.as_str())).unwrap_or_default();
     let of_project = all.set_by(project.as_str());
-    let to_view = |row: &'static ThresholdSpec| match (
-        of_cluster.get(row.threshold),
-        of_project.get(row.threshold),
-    ) {
-        (Some(value), _) => ThresholdView { row, value, from: "cluster" },
-        (_, Some(value)) => ThresholdView { row, value, from: "project" },
-        _ => ThresholdView { row, value: row.default, from: "default" },
+    let to_view = |row: &ThresholdSpec| {
+        let (value, from) = match (of_cluster.get(row.threshold), of_project.get(row.threshold)) {
+            (Some(value), _) => (value, "cluster"),
+            (_, Some(value)) => (value, "project"),
+            _ => (row.default, "default"),
+        };
+        dto::Threshold {
+            name: row.name.into(),
+            value,
+            from: from.into(),
+            least: row.min,
+            most: row.max,
+            meaning: row.description.into(),
+        }
     };
-    Ok(ALL.iter().map(to_view).collect())
+    dto::Thresholds { thresholds: ALL.iter().map(to_view).collect() }
 }
 
 /// Sets thresholds of the cluster, or of the project without one. `None` resets a threshold.
-pub async fn set(
-    app: &App,
-    project: &ProjectId,
-    cluster: Option<&Cluster>,
-    changes: &BTreeMap<String, Option<u64>>,
-) -> Result<()> {
-    let id = cluster.map_or(project.as_str(), |c| c.id.as_str());
-    let mut tx = app.store.begin_write().await?;
+pub async fn patch_thresholds(
+    call: Call,
+    request: dto::PatchThresholds,
+) -> Result<dto::Thresholds> {
+    let cluster = cluster_in_query(&call).await?;
+    let (kind, id, name) = match &cluster {
+        Some(cluster) => ("cluster", cluster.id.as_str(), cluster.name.as_str()),
+        None => ("project", call.project.id.as_str(), call.project.name.as_str()),
+    };
+    call.on(kind, id, name);
+    let mut tx = call.app.store.begin_write().await?;
     let mut all = AllThresholds::read(&mut tx).await?;
     let mut own = all.set_by(id);
-    for (name, value) in changes {
+    for (name, value) in &request.thresholds {
         own.set(name, *value)?;
     }
     all.0.insert(id.into(), own);
     all.0.retain(|_, set| !set.is_empty());
     store::kv::put(&mut tx, STORE_KEY, &serde_json::to_string(&all.0).map_err(Error::internal)?)
         .await?;
-    store::commit(tx).await
+    store::commit(tx).await?;
+    Ok(view(&all, &call.project.id, cluster.as_ref()))
 }

@@ -3,13 +3,11 @@
 use crate::{
     App,
     services::{
-        backups::{
-            copies,
-            new_backup::{self, NewBackup},
-        },
+        backups::{copies, new_backup},
         clusters,
     },
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
     Result,
     backup::Backup,
@@ -28,10 +26,11 @@ pub(crate) async fn build_member_backups(
     group: &Group,
     group_backup: &GroupBackup,
 ) -> Result<Vec<(Cluster, Backup)>> {
-    let mut new = NewBackup {
+    let mut new = dto::CreateBackup {
         description: group_backup.description.clone(),
         retention_days: group_backup.retention_days,
-        ..NewBackup::default()
+        keep: group_backup.retention_days.is_none(),
+        ..Default::default()
     };
     // Building a row validates the retention of copies. That of a schedule was validated when the
     // schedule was saved.

@@ -7,6 +7,7 @@ use crate::{
         storages,
     },
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
     Error, ErrorCode, ErrorKind, Result,
     backup::{Backup, BackupKind, StoredCopy},
@@ -16,48 +17,50 @@ use mainstay_model::{
 };
 use mainstay_operations::Tx;
 use mainstay_store as store;
-use std::collections::BTreeMap;
 
-/// The options of `backup create`.
-#[derive(Debug, Clone, Default)]
-pub struct NewBackup {
-    pub description: String,
-    /// `None` keeps the backup until a user deletes it.
-    pub retention_days: Option<i64>,
-    /// Whether `retention_days` is only the default, which the cluster's backup policy may change.
-    pub by_policy: bool,
-    /// Names or IDs. Empty: the cluster's storages.
-    pub storages: Vec<String>,
-    /// Whether the storages must be in at least two regions.
-    pub dual_region: bool,
-    /// Retention in days of the copies in some storages, by name or ID.
-    pub copy_retention: BTreeMap<String, i64>,
-    /// Whether all nodes are stopped for a short time, for data that running nodes do not give.
-    pub stop_nodes: bool,
-}
-
-impl NewBackup {
-    fn validate(&self) -> Result<()> {
-        if self.description.chars().count() > 500 || self.description.chars().any(char::is_control)
-        {
-            return Err(Error::invalid(
-                "description",
-                "a description can have at most 500 characters, and no control characters",
-            ));
-        }
-        if self.retention_days.is_some_and(|d| !(1..=36_500).contains(&d)) {
-            return Err(Error::invalid(
-                "retention_days",
-                "the retention must be 1 to 36500 days, or \"keep\"",
-            ));
-        }
-        Ok(())
+/// Returns for how many days the backup is kept. `None` keeps it until a user deletes it.
+pub(crate) fn retention_days(request: &dto::CreateBackup) -> Result<Option<i64>> {
+    match (request.keep, request.retention_days) {
+        (true, Some(_)) => Err(Error::invalid(
+            "keep",
+            "a backup is kept either without a time limit or for a number of days; choose one",
+        )),
+        (true, None) => Ok(None),
+        (false, days) => Ok(Some(days.unwrap_or(backups::DEFAULT_RETENTION_DAYS))),
     }
 }
 
+/// Whether the request gives no retention, so that the cluster's backup policy may replace the
+/// default number of days.
+pub(crate) fn follows_policy(request: &dto::CreateBackup) -> bool {
+    !request.keep && request.retention_days.is_none()
+}
+
+fn validate(request: &dto::CreateBackup) -> Result<()> {
+    let description = &request.description;
+    if description.chars().count() > 500 || description.chars().any(char::is_control) {
+        return Err(Error::invalid(
+            "description",
+            "a description can have at most 500 characters, and no control characters",
+        ));
+    }
+    if request.retention_days.is_some_and(|d| !(1..=36_500).contains(&d)) {
+        return Err(Error::invalid(
+            "retention_days",
+            "the retention must be 1 to 36500 days, or \"keep\"",
+        ));
+    }
+    Ok(())
+}
+
 /// Validates the request, and returns the row of the backup with a copy for each storage.
-pub(crate) async fn build_row(app: &App, cluster: &Cluster, request: &NewBackup) -> Result<Backup> {
-    request.validate()?;
+pub(crate) async fn build_row(
+    app: &App,
+    cluster: &Cluster,
+    request: &dto::CreateBackup,
+) -> Result<Backup> {
+    let days = retention_days(request)?;
+    validate(request)?;
     let mut copies = Vec::new();
     let mut rows = Vec::new();
     let names = match request.dual_region {
@@ -80,12 +83,11 @@ pub(crate) async fn build_row(app: &App, cluster: &Cluster, request: &NewBackup)
         cluster,
         BackupKind::Manual,
         request.description.clone(),
-        request.retention_days,
+        days,
         copies,
     );
-    // Without a retention of its own, the backup follows the cluster's policy.
-    backup.retention = (!request.by_policy)
-        .then(|| Retention { days: request.retention_days, ..Retention::default() });
+    backup.retention =
+        (!follows_policy(request)).then(|| Retention { days, ..Retention::default() });
     let shorter = copies::shorter_retentions(
         &rows.iter().collect::<Vec<_>>(),
         &request.copy_retention,

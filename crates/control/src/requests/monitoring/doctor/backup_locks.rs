@@ -13,21 +13,19 @@ use crate::{
         clusters::topology::cached_clusters,
     },
 };
+use mainstay_api_types as dto;
 use mainstay_model::{ProjectId, Result, cluster::Cluster};
 use mainstay_store::{self as store, Paging, backups::BackupFilter, storages::StorageRow};
 
 /// How many clusters a sentence names.
 const NAMES_SHOWN: usize = 3;
 
-pub struct BackupLocks {
-    pub project: String,
-    /// Whether each cluster has a locked backup, and Mainstay's own backup is locked too.
-    pub is_locked: bool,
-    pub sentence: String,
-}
-
 /// Examines the project `only`, or all that the caller sees. One without clusters is left out.
-pub async fn examine(app: &App, by: &Actor, only: Option<&ProjectId>) -> Result<Vec<BackupLocks>> {
+pub(super) async fn examine(
+    app: &App,
+    by: &Actor,
+    only: Option<&ProjectId>,
+) -> Result<Vec<dto::BackupLocks>> {
     let mut visible = store::projects::list(&mut *app.store.read().await?).await?;
     visible.retain(|project| by.can_see(&project.id) && only.is_none_or(|id| *id == project.id));
     let cache = cached_clusters(app).await?;
@@ -46,10 +44,10 @@ pub async fn examine(app: &App, by: &Actor, only: Option<&ProjectId>) -> Result<
             "cannot destroy the locked backups of any cluster, unless the access key may bypass \
              governance retention, which Mainstay cannot check",
         );
-        all.push(BackupLocks {
+        all.push(dto::BackupLocks {
             project: project.name.to_string(),
-            is_locked: risk.is_none(),
-            sentence: format!("a thief with this machine's keys {outcome}"),
+            locked: risk.is_none(),
+            detail: format!("a thief with this machine's keys {outcome}"),
         });
     }
     Ok(all)
