@@ -7,6 +7,7 @@ pub mod copy_expiry;
 pub mod copy_tokens;
 pub mod create;
 pub mod current_state;
+pub mod databases;
 pub mod db_users;
 pub mod deletion;
 pub mod deletion_plan;

@@ -6,6 +6,7 @@ pub mod connections;
 pub mod doctor;
 pub mod inspect;
 pub mod metrics;
+pub mod node_logs;
 pub mod notifiers;
 pub mod objects;
 pub mod public_certificate;

@@ -1,48 +1,95 @@
-//! Database users, databases and replication slots of a cluster.
-//!
-//! The `plan_` functions validate a change of a user, and return the state of its operation.
-//! [`set`] then submits it.
+//! Database users of a cluster.
 
 use crate::{
-    Actor, App, app,
-    ops::clusters::{
-        set_database::{self, SetDatabase},
-        set_db_user::{self, Change, Overlap, SetDbUser},
+    App,
+    app::require_confirmation,
+    ops::clusters::set_db_user::{self, Change, Overlap, SetDbUser},
+    plan::{
+        hosts::builds::{Exposure, require_accepted},
+        monitoring::connections::LastDbLogin,
     },
-    plan::hosts::builds::{Exposure, require_accepted},
-    requests::submit::submit,
+    requests::{
+        call::{Call, Plan, Preview},
+        monitoring::connections,
+        submit::submit,
+    },
     services::{
         clusters::{
-            load_serving_topology, require_managed, slots,
+            load_serving_topology, require_managed,
             topology::{self, Topology},
         },
         hosts::{engines, placement::USER_EXPIRY_PROTOCOL},
     },
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
-    ActionKind, Error, ErrorCode, OperationId, Result,
+    ActionKind, Error, ErrorCode, Result,
+    amount::format_duration,
     cluster::Cluster,
     credentials::Accounts,
-    db_user::{Database, DbAccount, DbUser, MAX_USERS, ReplicationSlot, check_name, check_overlap},
+    db_user::{DbAccess, DbAccount, DbUser, MAX_USERS, check_overlap, parse_expiry},
     error::{closest_name, sanitize},
 };
-use mainstay_rpc::verbs::{
-    CheckDatabase, CheckUser, CheckUserChange, CheckUserRemoval, DropReplicationSlot,
-    ListDatabases, NameSecondLogin,
-};
+use mainstay_rpc::verbs::{CheckUser, CheckUserChange, CheckUserRemoval, NameSecondLogin};
 
-pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<DbUser>> {
-    require_managed(cluster)?;
-    Ok(topology::load(app, &cluster.id)
-        .await?
-        .accounts
-        .users
-        .into_iter()
-        .map(|account| account.user)
-        .collect())
+pub async fn list_db_users(call: Call, id: String) -> Result<dto::List<dto::DbUser>> {
+    let cluster = call.cluster(&id).await?;
+    require_managed(&cluster)?;
+    let accounts = topology::load(&call.app, &cluster.id).await?.accounts.users;
+    let last_logins = connections::last_logins(&call.app, &cluster).await?;
+    let mut users = vec![];
+    for account in accounts {
+        let last_login = last_logins.get(&account.user.name).copied().unwrap_or_default();
+        users.push(view(account.user, last_login));
+    }
+    call.query.page(users, |user| &user.name)
 }
 
-fn not_found<'a>(noun: &str, name: &str, known: impl Iterator<Item = &'a String>) -> Error {
+fn view(user: DbUser, last_login: LastDbLogin) -> dto::DbUser {
+    let access = match user.access {
+        // Released clients know only the levels, so an imported user has the highest that it may reach.
+        _ if user.keeps_grants => dto::AccessLevel::Owner,
+        DbAccess::ReadOnly if user.is_consumer => dto::AccessLevel::Consume,
+        DbAccess::ReadOnly => dto::AccessLevel::ReadOnly,
+        DbAccess::ReadWrite => dto::AccessLevel::ReadWrite,
+        DbAccess::Owner => dto::AccessLevel::Owner,
+        DbAccess::Replication => dto::AccessLevel::Replication,
+    };
+    dto::DbUser {
+        name: user.name,
+        access: access.into(),
+        databases: user.databases,
+        keys: user.keys,
+        disabled: user.disabled,
+        created_at: user.created_at,
+        connection_limit: user.connection_limit.filter(|limit| *limit > 0),
+        statement_timeout_ms: user.statement_timeout_ms,
+        login: user.login,
+        old_password_until: user.old_password_until,
+        keeps_grants: user.keeps_grants,
+        binary_log: user.binary_log,
+        expires_at: user.expires_at,
+        last_login_at: last_login.recorded.map(|(at, _)| at),
+        last_login_address: last_login.recorded.map(|(_, address)| address.to_string()),
+        last_login_certain: last_login.is_certain,
+    }
+}
+
+fn with_level(user: DbUser, level: dto::AccessLevel) -> DbUser {
+    let access = match level {
+        dto::AccessLevel::ReadOnly | dto::AccessLevel::Consume => DbAccess::ReadOnly,
+        dto::AccessLevel::ReadWrite => DbAccess::ReadWrite,
+        dto::AccessLevel::Owner => DbAccess::Owner,
+        dto::AccessLevel::Replication => DbAccess::Replication,
+    };
+    DbUser { is_consumer: level == dto::AccessLevel::Consume, ..user.with_access(access) }
+}
+
+pub(super) fn not_found<'a>(
+    noun: &str,
+    name: &str,
+    known: impl Iterator<Item = &'a String>,
+) -> Error {
     match closest_name(name, known.map(String::as_str)) {
         Some(similar) => {
             Error::not_found(noun, name).with_hint(format!("did you mean {}?", sanitize(similar)))
@@ -101,7 +148,7 @@ fn expired(cluster: &Cluster, name: &str) -> Error {
 
 /// Refuses to limit a user to `keys` if the cluster's build has a hole in such limits, unless
 /// `accepted` names it.
-pub async fn require_accepted_limits(
+async fn require_accepted_limits(
     app: &App,
     cluster: &Cluster,
     keys: &[String],
@@ -114,9 +161,23 @@ pub async fn require_accepted_limits(
     require_accepted(&engine, &cluster.version, Exposure::PrefixUser, accepted)
 }
 
-pub async fn plan_create(app: &App, cluster: &Cluster, user: DbUser) -> Result<set_db_user::State> {
+pub async fn create_db_user(call: Call, id: String, request: dto::CreateDbUser) -> Result<Plan> {
+    let app = &call.app;
+    let cluster = call.unchanged_cluster(&id).await?;
+    let now = app.now();
+    let expiry = request.expires.as_deref().map(|text| parse_expiry(text, now)).transpose()?;
+    require_accepted_limits(app, &cluster, &request.keys, &request.accept_vulnerabilities).await?;
+    let reader = DbUser::new(request.name, DbAccess::ReadOnly, now);
+    let user = DbUser {
+        databases: request.databases,
+        keys: request.keys,
+        binary_log: request.binary_log.unwrap_or(false),
+        expires_at: expiry.flatten(),
+        ..with_level(reader, request.access)
+    };
+    let user = user.with_limits(request.connection_limit, request.statement_timeout_ms);
     user.validate(engines::get(app, &cluster.engine).await?.category.known().unwrap_or_default())?;
-    let topology = load_if_all_hosts_answer(app, cluster).await?;
+    let topology = load_if_all_hosts_answer(app, &cluster).await?;
     if user.name == topology.accounts.user.user || topology.accounts.has_login(&user.name) {
         return Err(set_db_user::exists(&user.name));
     }
@@ -128,12 +189,9 @@ pub async fn plan_create(app: &App, cluster: &Cluster, user: DbUser) -> Result<s
     }
     require_expiry(app, &topology, &user)?;
     app.agent.call(&CheckUser { plan: topology.primary_plan()?, user: user.clone() }).await?;
-    with_replication_settings(
-        app,
-        cluster,
-        set_db_user::State::new(&cluster.id, user, Change::Create),
-    )
-    .await
+    let state = set_db_user::State::new(&cluster.id, user, Change::Create);
+    let state = with_replication_settings(app, &cluster, state).await?;
+    Ok(into_plan(call, cluster, state, vec![], None))
 }
 
 /// For a replication user, adds the server settings that it needs to the operation.
@@ -152,17 +210,28 @@ async fn with_replication_settings(
     })
 }
 
-/// Plans a change of a user, whose new rights and limits `change` sets. Also returns notes on what
-/// changes besides the user.
-pub async fn plan_set(
-    app: &App,
-    cluster: &Cluster,
-    name: &str,
-    change: impl FnOnce(DbUser) -> DbUser,
-) -> Result<(set_db_user::State, Vec<String>)> {
-    let topology = load_if_all_hosts_answer(app, cluster).await?;
-    let before = find(cluster, &topology.accounts, name)?.user.clone();
-    let after = change(before.clone());
+pub async fn set_db_user(
+    call: Call,
+    id: String,
+    name: String,
+    request: dto::PatchDbUser,
+) -> Result<Plan> {
+    let app = &call.app;
+    let cluster = call.unchanged_cluster(&id).await?;
+    let now = app.now();
+    let expiry = request.expires.as_deref().map(|text| parse_expiry(text, now)).transpose()?;
+    let keys = request.keys.as_deref().unwrap_or_default();
+    require_accepted_limits(app, &cluster, keys, &request.accept_vulnerabilities).await?;
+    let topology = load_if_all_hosts_answer(app, &cluster).await?;
+    let before = find(&cluster, &topology.accounts, &name)?.user.clone();
+    let mut after = DbUser { expires_at: expiry.unwrap_or(before.expires_at), ..before.clone() };
+    if let Some(access) = request.access {
+        after = with_level(after, access);
+    }
+    after.binary_log = request.binary_log.unwrap_or(after.binary_log);
+    after.databases = request.databases.unwrap_or(after.databases);
+    after.keys = request.keys.unwrap_or(after.keys);
+    let after = after.with_limits(request.connection_limit, request.statement_timeout_ms);
     after
         .validate(engines::get(app, &cluster.engine).await?.category.known().unwrap_or_default())?;
     require_expiry(app, &topology, &after)?;
@@ -175,38 +244,84 @@ pub async fn plan_set(
         .call(&CheckUserChange { plan: topology.primary_plan()?, before, after: after.clone() })
         .await?;
     if stays_disabled {
-        notes.push(format!("user {} stays disabled until you enable it", sanitize(name)));
+        notes.push(format!("user {} stays disabled until you enable it", sanitize(&name)));
     }
     let state = set_db_user::State {
         disconnects,
         replaces_grants,
         ..set_db_user::State::new(&cluster.id, after, Change::Set)
     };
-    Ok((
-        if did_replicate { state } else { with_replication_settings(app, cluster, state).await? },
-        notes,
-    ))
+    let state =
+        if did_replicate { state } else { with_replication_settings(app, &cluster, state).await? };
+    Ok(into_plan(call, cluster, state, notes, None))
 }
 
-/// Plans a rotation after which the old password works for so many seconds.
-pub async fn plan_overlap(
-    app: &App,
-    cluster: &Cluster,
-    name: &str,
-    seconds: u32,
-) -> Result<set_db_user::State> {
+/// Gives the user a new password. With `overlap_seconds`, the old one keeps working for that long.
+/// The body may be `null`, as for every route without one.
+pub async fn rotate_db_user(
+    call: Call,
+    id: String,
+    name: String,
+    request: Option<dto::RotateDbUser>,
+) -> Result<Plan> {
+    let Some(seconds) = request.and_then(|request| request.overlap_seconds) else {
+        return change_user(call, &id, &name, Change::Rotate, None).await;
+    };
+    let cluster = call.unchanged_cluster(&id).await?;
     check_overlap(seconds)?;
-    let topology = load_if_all_hosts_answer(app, cluster).await?;
-    let user = find(cluster, &topology.accounts, name)?.user.clone();
+    let topology = load_if_all_hosts_answer(&call.app, &cluster).await?;
+    let user = find(&cluster, &topology.accounts, &name)?.user.clone();
     set_db_user::check_no_overlap(&user)?;
-    let second_login = app
-        .agent
-        .call(&NameSecondLogin { plan: topology.primary_plan()?, name: name.into() })
-        .await?;
-    Ok(set_db_user::State {
+    let second_login =
+        call.app.agent.call(&NameSecondLogin { plan: topology.primary_plan()?, name }).await?;
+    // Some engines allow one password for each login, so rotations alternate between two logins.
+    // `user.login` is set while the second one is current.
+    let note = second_login.as_ref().map(|second| {
+        let next = sanitize(if user.login.is_some() { &user.name } else { second });
+        let current = sanitize(user.login_name());
+        format!(
+            "the new password is for the login {next}, not {current}: applications need both the new name and the new password"
+        )
+    });
+    let state = set_db_user::State {
         overlap: Some(Overlap { seconds, second_login }),
         ..set_db_user::State::new(&cluster.id, user, Change::Rotate)
-    })
+    };
+    Ok(into_plan(call, cluster, state, Vec::from_iter(note), None))
+}
+
+/// Ends the overlap of a rotation early, so that the old password stops working.
+pub async fn end_db_user_overlap(call: Call, id: String, name: String) -> Result<Plan> {
+    change_user(call, &id, &name, Change::EndOverlap, None).await
+}
+
+pub async fn disable_db_user(call: Call, id: String, name: String) -> Result<Plan> {
+    change_user(call, &id, &name, Change::Disable, None).await
+}
+
+pub async fn enable_db_user(call: Call, id: String, name: String) -> Result<Plan> {
+    change_user(call, &id, &name, Change::Enable, None).await
+}
+
+pub async fn delete_db_user(
+    call: Call,
+    id: String,
+    name: String,
+    request: dto::Confirm,
+) -> Result<Plan> {
+    change_user(call, &id, &name, Change::Delete, request.confirm).await
+}
+
+async fn change_user(
+    call: Call,
+    id: &str,
+    name: &str,
+    change: Change,
+    confirm: Option<String>,
+) -> Result<Plan> {
+    let cluster = call.unchanged_cluster(id).await?;
+    let (state, notes) = plan_change(&call.app, &cluster, name, change).await?;
+    Ok(into_plan(call, cluster, state, notes, confirm))
 }
 
 /// Plans a change that has no further arguments, such as a rotation or a deletion. Also returns
@@ -255,131 +370,64 @@ pub async fn plan_change(
     Ok((set_db_user::State::new(&cluster.id, user, change), notes))
 }
 
-/// Submits a planned change. A deletion must be confirmed with the user's name.
-pub async fn set(
-    app: &App,
-    by: &Actor,
-    cluster: &Cluster,
-    state: &set_db_user::State,
-    confirm: Option<&str>,
-) -> Result<OperationId> {
-    if state.change == Change::Delete {
-        app::require_confirmation(confirm, &state.user.name)?;
-    }
-    submit::<SetDbUser>(app, by, cluster, state).await
-}
-
-pub async fn list_databases(app: &App, cluster: &Cluster) -> Result<Vec<Database>> {
-    app.agent
-        .call(&ListDatabases { plan: load_serving_topology(app, cluster).await?.primary_plan()? })
-        .await
-}
-
-pub async fn validate_new_database(app: &App, cluster: &Cluster, name: &str) -> Result<()> {
-    check_name("name", name)?;
-    if list_databases(app, cluster).await?.iter().any(|database| database.name == name) {
-        let sentence = format!("the cluster has a database \"{}\" already", sanitize(name));
-        return Err(Error::conflict(ErrorCode::DatabaseExists, sentence).with_field("name"));
-    }
-    app.agent
-        .call(&CheckDatabase {
-            plan: load_serving_topology(app, cluster).await?.primary_plan()?,
-            name: name.into(),
-        })
-        .await
-        .map(drop)
-}
-
-/// Returns the database, and the names of the users that are limited to it. Fails if it does not
-/// exist or is the cluster's default database.
-pub async fn removable_database(
-    app: &App,
-    cluster: &Cluster,
-    name: &str,
-) -> Result<(Database, Vec<String>)> {
-    let all = list_databases(app, cluster).await?;
-    let database_row = all
-        .iter()
-        .find(|database| database.name == name)
-        .ok_or_else(|| not_found("database", name, all.iter().map(|d| &d.name)))?;
-    if database_row.default {
-        let sentence = format!(
-            "database {} is in the cluster's connection URL and cannot be deleted",
-            sanitize(name)
+/// Only a dry run shows the `warnings`. A deletion must be confirmed with the user's name.
+fn into_plan(
+    call: Call,
+    cluster: Cluster,
+    state: set_db_user::State,
+    mut warnings: Vec<String>,
+    confirm: Option<String>,
+) -> Plan {
+    if state.configure.as_ref().is_some_and(|configure| configure.settings != cluster.settings) {
+        warnings.push(
+            "the settings for replication will be turned on; they take effect after a restart"
+                .into(),
         );
-        return Err(Error::conflict(ErrorCode::DefaultDatabase, sentence));
     }
-    let users = list(app, cluster)
-        .await?
-        .into_iter()
-        .filter(|user| user.databases.contains(&database_row.name));
-    Ok((database_row.clone(), users.map(|user| user.name).collect()))
+    let user = sanitize(&state.user.name);
+    let summary = format!("user {user} of {} {}", cluster.name, describe_change(&state));
+    let preview = Preview::of::<SetDbUser>(summary)
+        .without(&state.idle_steps())
+        .warn(warnings)
+        .locking(cluster.id.as_str());
+    Plan::start(preview, async move {
+        if state.change == Change::Delete {
+            require_confirmation(confirm.as_deref(), &state.user.name)?;
+        }
+        submit::<SetDbUser>(&call.app, &call.actor, &cluster, &state).await
+    })
 }
 
-pub async fn create_database(
-    app: &App,
-    by: &Actor,
-    cluster: &Cluster,
-    name: &str,
-) -> Result<OperationId> {
-    let state = set_database::State {
-        cluster: cluster.id.clone(),
-        name: name.into(),
-        wanted: true,
-        backup: None,
-        skips_backup: false,
-        until: None,
-        allows_data_loss: false,
-        fingerprint: None,
-    };
-    submit::<SetDatabase>(app, by, cluster, &state).await
-}
-
-pub async fn delete_database(
-    app: &App,
-    by: &Actor,
-    cluster: &Cluster,
-    name: &str,
-    skips_backup: bool,
-    confirm: Option<&str>,
-) -> Result<OperationId> {
-    app::require_confirmation(confirm, name)?;
-    let state = set_database::State {
-        cluster: cluster.id.clone(),
-        name: name.into(),
-        wanted: false,
-        backup: None,
-        skips_backup,
-        until: None,
-        allows_data_loss: by.allows_data_loss,
-        fingerprint: None,
-    };
-    if !skips_backup {
-        state.guard_data(app).await?;
+/// Describes the change to the user, as the end of a sentence.
+fn describe_change(state: &set_db_user::State) -> String {
+    let access = if state.user.is_consumer { "consume" } else { state.user.access.as_str() };
+    let expiry = state.user.expires_at.map(|at| format!("; it expires at {}", at.format_utc()));
+    let expiry = expiry.unwrap_or_default();
+    match (state.change, &state.overlap) {
+        (Change::Create, _) => format!("will be created with {access} access{expiry}"),
+        (Change::Set, _) if state.disconnects => {
+            format!(
+                "will get new rights, with {access} access; open connections will be closed{expiry}"
+            )
+        }
+        (Change::Set, _) => {
+            format!("will keep its rights; its limits will apply to new connections{expiry}")
+        }
+        (Change::Rotate, None) => "will get a new password; open connections will be kept".into(),
+        (Change::Rotate, Some(overlap)) => {
+            let time = format_duration(u64::from(overlap.seconds) * 1000);
+            format!(
+                "will get a new password; the old one will work for {time} more, and open connections will be kept"
+            )
+        }
+        (Change::EndOverlap, _) => {
+            "will be able to log in with its current password only; open connections will be kept"
+                .into()
+        }
+        (Change::Disable, _) => {
+            "will no longer be able to log in; open connections will be closed".into()
+        }
+        (Change::Enable, _) => "will be able to log in again".into(),
+        (Change::Delete, _) => "will be deleted; open connections will be closed".into(),
     }
-    submit::<SetDatabase>(app, by, cluster, &state).await
-}
-
-pub async fn list_slots(app: &App, cluster: &Cluster) -> Result<Vec<ReplicationSlot>> {
-    slots::list(app, &load_serving_topology(app, cluster).await?).await
-}
-
-pub async fn remove_slot(
-    app: &App,
-    cluster: &Cluster,
-    name: &str,
-    confirm: Option<&str>,
-) -> Result<()> {
-    let all = list_slots(app, cluster).await?;
-    if all.iter().all(|slot| slot.name != name) {
-        return Err(not_found("replication slot", name, all.iter().map(|slot| &slot.name)));
-    }
-    app::require_confirmation(confirm, name)?;
-    app.agent
-        .call(&DropReplicationSlot {
-            plan: load_serving_topology(app, cluster).await?.primary_plan()?,
-            name: name.into(),
-        })
-        .await?;
-    slots::forget(app, &cluster.id, name).await
 }

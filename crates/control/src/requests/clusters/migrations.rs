@@ -4,13 +4,16 @@
 mod trial;
 
 use crate::{
-    Actor, App,
+    App,
     ops::{
         clusters::migrate::{Migrate, PASSWORD, STOP, State, WAIT, cutover_key},
         submit,
     },
     plan::clusters::{migration, migration_source},
-    requests::clusters,
+    requests::{
+        call::{Call, Plan, Preview},
+        clusters::lookup,
+    },
     services::{
         clusters::{
             require_running, require_unchanged,
@@ -19,6 +22,7 @@ use crate::{
         hosts::engines,
     },
 };
+use mainstay_api_types as dto;
 use mainstay_drivers::{
     egress::EgressPolicy,
     migration::{MigrationOptions, MigrationPreflight, SourceDatabase},
@@ -29,7 +33,7 @@ use mainstay_model::{
     db_user::check_name,
     engine::EngineEntry,
     host_name,
-    migration::{MigrationCheck, MigrationMethod, MigrationNouns, SourceEffect, SourceTls},
+    migration::{MigrationCheck, MigrationCheckResult, MigrationMethod, describe_blockers},
 };
 use mainstay_operations::{Operation, OperationView};
 use mainstay_rpc::verbs::{CheckDatabase, CheckMigration, StoreDump, TryDefinitions};
@@ -39,70 +43,47 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-#[derive(Debug, Clone)]
-pub struct MigrationRequest {
-    /// Name or ID of the cluster that gets the data.
-    pub cluster: String,
-    /// `None` loads the dump that was uploaded.
-    pub source: Option<NewSource>,
-    /// Whether a failed check that guards against a malicious source is only a warning.
-    pub trusts_source: bool,
-    /// `None` is live where that is possible.
-    pub method: Option<MigrationMethod>,
-    /// Whether the cutover of a live migration begins as soon as it can.
-    pub cuts_over: bool,
-    /// Whether roles come along, and which further database gets the data.
-    pub options: MigrationOptions,
-}
-
-/// The source as a user typed it.
-#[derive(Debug, Clone)]
-pub struct NewSource {
-    pub scheme: Option<String>,
-    pub host: String,
-    /// `None` is that of the scheme, or the engine's own.
-    pub port: Option<u16>,
-    pub database: String,
-    pub user: String,
-    pub password: Secret,
-    /// `None` leaves the choice to the scheme.
-    pub tls: Option<SourceTls>,
-    pub ca: Option<String>,
-    pub max_retained: Option<u64>,
-    pub options: BTreeMap<String, String>,
-}
-
 /// A migration with the results of its checks, which the user has to confirm.
-#[derive(Debug, Clone)]
-pub struct CheckedMigration {
-    pub cluster: Cluster,
-    pub survey: MigrationPreflight,
+struct CheckedMigration {
+    cluster: Cluster,
+    survey: MigrationPreflight,
     /// `None` for a dump.
-    pub method: Option<MigrationMethod>,
+    method: Option<MigrationMethod>,
     /// Identifies the results of the checks, for their confirmation.
-    pub hash: String,
-    pub nouns: MigrationNouns,
-    /// `None` for a dump.
-    pub source_effect: Option<SourceEffect>,
+    hash: String,
     /// Whether the trial of the definitions is still running. The same check collects its result.
-    pub is_pending: bool,
+    is_pending: bool,
     /// The state with which the operation begins. Its source still has the password.
     state: State,
 }
 
-impl CheckedMigration {
-    /// The steps that have nothing to do, which a dry run leaves out.
-    pub fn idle_steps(&self) -> Vec<&'static str> {
-        Migrate.skipped_steps(&self.state)
-    }
+/// A failed check is part of the answer, and only [`start_migration`] refuses because of it.
+pub async fn check_migration(
+    call: Call,
+    request: dto::MigrationRequest,
+) -> Result<dto::MigrationPlan> {
+    let CheckedMigration { cluster, survey, method, hash, is_pending, state } =
+        check(&call.app, &call.project.id, &request).await?;
+    call.on("cluster", cluster.id.as_str(), cluster.name.as_str());
+    Ok(dto::MigrationPlan {
+        hash,
+        cluster: cluster.name.to_string(),
+        method: method.map(Into::into),
+        possible: describe_blockers(&survey.checks).is_none(),
+        pending: is_pending,
+        bytes: survey.bytes,
+        tables: survey.tables,
+        nouns: state.nouns,
+        source_effect: state.source_effect.map(Into::into),
+        checks: survey.checks,
+    })
 }
 
-/// Runs the checks of source and target, tries the source's definitions, and chooses the method. A
-/// failed check is part of the result, and only [`start`] refuses because of it.
-pub async fn check(
+/// Runs the checks of source and target, tries the source's definitions, and chooses the method.
+async fn check(
     app: &App,
     project: &ProjectId,
-    request: &MigrationRequest,
+    request: &dto::MigrationRequest,
 ) -> Result<CheckedMigration> {
     let mut checked = check_without_trial(app, project, request).await?;
     if !checked.state.has_trial {
@@ -117,8 +98,11 @@ pub async fn check(
         return Ok(checked);
     }
     let topology = topology::load(app, &checked.cluster.id).await?;
-    let verb =
-        TryDefinitions { plan: topology.primary_plan()?, source, options: request.options.clone() };
+    let verb = TryDefinitions {
+        plan: topology.primary_plan()?,
+        source,
+        options: checked.state.options.clone(),
+    };
     let tried = trial::result(app, topology.primary()?, verb).await?;
     checked.is_pending = tried.is_none();
     checks.extend(tried.unwrap_or_else(|| vec![trial::pending_check()]));
@@ -130,9 +114,9 @@ pub async fn check(
 async fn check_without_trial(
     app: &App,
     project: &ProjectId,
-    request: &MigrationRequest,
+    request: &dto::MigrationRequest,
 ) -> Result<CheckedMigration> {
-    let cluster = clusters::resolve(app, project, &request.cluster).await?;
+    let cluster = lookup::resolve(app, project, &request.cluster).await?;
     require_running(&cluster)?;
     crate::services::clusters::masking::require_unmasked_data_allowed(app, &cluster, None)
         .await
@@ -145,7 +129,8 @@ async fn check_without_trial(
     )?;
     let topology = topology::load(app, &cluster.id).await?;
     let engine = engines::get(app, &cluster.engine).await?;
-    let options = &request.options;
+    let options =
+        &MigrationOptions { with_roles: request.with_roles, database: request.into.clone() };
     validate_options(app, &topology, &engine, options).await?;
     let (source, warnings) = match &request.source {
         Some(new) => Some(validate_source(app, &topology, &engine, new).await?).unzip(),
@@ -158,7 +143,7 @@ async fn check_without_trial(
     let is_further = options.database.is_some();
     let mut checks =
         Vec::from_iter(is_further.then(|| migration::other_databases_check(found.keeps_serving)));
-    checks.extend(migration::apply_source_trust(survey.checks, request.trusts_source));
+    checks.extend(migration::apply_source_trust(survey.checks, request.trust_source));
     checks.extend(warnings.unwrap_or_default());
     let profile = engine.migration.unwrap_or_default();
     let method = source
@@ -177,10 +162,10 @@ async fn check_without_trial(
     let database = options.database.as_ref().or(kept_name).cloned();
     let raises_revision = engines::has_revisions(app, &cluster.engine).await?;
     let state = State {
-        trusts_source: request.trusts_source,
+        trusts_source: request.trust_source,
         is_live: method == Some(MigrationMethod::Live),
-        cuts_over: request.cuts_over,
-        nouns: Some(profile.nouns.clone()),
+        cuts_over: request.cut_over,
+        nouns: Some(profile.nouns),
         source_effect,
         drains_source: survey.drains_source,
         raises_revision,
@@ -190,17 +175,7 @@ async fn check_without_trial(
         database: database.filter(|name| Some(name) != topology.accounts.user.database.as_ref()),
         ..State::new(cluster.id.clone(), source)
     };
-    let nouns = profile.nouns;
-    Ok(CheckedMigration {
-        cluster,
-        survey,
-        method,
-        hash,
-        nouns,
-        source_effect,
-        is_pending: false,
-        state,
-    })
+    Ok(CheckedMigration { cluster, survey, method, hash, is_pending: false, state })
 }
 
 /// Fails unless the engine supports the options, and a further database can have the chosen name.
@@ -225,17 +200,34 @@ async fn validate_options(
     }
 }
 
+/// Requires the hash of the checks as `If-Match`, so that a migration starts only with the checks
+/// that the caller has confirmed.
+pub async fn start_migration(call: Call, request: dto::MigrationRequest) -> Result<Plan> {
+    let preview = call.preview(preview_migration(&call, &request)).await?;
+    Ok(Plan::start(preview, async move { start(&call, &request).await }))
+}
+
+async fn preview_migration(call: &Call, request: &dto::MigrationRequest) -> Result<Preview> {
+    let CheckedMigration { cluster, survey, state, .. } =
+        check(&call.app, &call.project.id, request).await?;
+    let problems =
+        survey.checks.into_iter().filter(|check| check.result != MigrationCheckResult::Ok);
+    Ok(Preview::of::<Migrate>(format!("data will be migrated into {}", cluster.name))
+        .without(&Migrate.skipped_steps(&state))
+        .warn(problems.map(|check| check.detail))
+        .locking(cluster.id.as_str()))
+}
+
 /// Starts the migration that was confirmed. Fails if the checks have another result now.
-pub async fn start(
-    app: &App,
-    by: &Actor,
-    project: &ProjectId,
-    request: &MigrationRequest,
-    hash: &str,
-) -> Result<(Cluster, OperationId)> {
-    let CheckedMigration { cluster, survey, hash: current_hash, mut state, .. } =
-        check_without_trial(app, project, request).await?;
-    if current_hash != hash {
+async fn start(call: &Call, request: &dto::MigrationRequest) -> Result<OperationId> {
+    let app = &call.app;
+    let Some(confirmed) = &call.if_match else {
+        let message = "send the hash of the checks as If-Match; POST /migrations/check returns it";
+        return Err(Error::new(ErrorKind::PreconditionRequired, ErrorCode::PlanRequired, message));
+    };
+    let CheckedMigration { cluster, survey, hash, mut state, .. } =
+        check_without_trial(app, &call.project.id, request).await?;
+    if confirmed.first() != Some(&hash) {
         let sentence = "the result of a check has just changed, for example because a session began or ended at the source; start again";
         return Err(Error::new(ErrorKind::Stale, ErrorCode::Stale, sentence));
     }
@@ -251,7 +243,7 @@ pub async fn start(
         &state,
         Some(submit::subject(&cluster)),
         Migrate::LOCK,
-        &by.name,
+        &call.actor.name,
     )?;
     let mut tx = app.store.begin_write().await?;
     let operation = app.runner.submit_in(&mut tx, submission).await?;
@@ -262,21 +254,31 @@ pub async fn start(
     }
     store::commit(tx).await?;
     app.runner.wake();
-    Ok((cluster, operation))
-}
-
-/// Requests the cutover of the live migration into this cluster, and returns its operation. The
-/// operation finds the request in the store, and cuts over when the cluster has almost caught up.
-pub async fn cut_over(app: &App, cluster: &Cluster) -> Result<OperationId> {
-    let operation = find_awaiting_cutover(app, cluster).await?;
-    let mut tx = app.store.begin_write().await?;
-    store::kv::put(&mut tx, &cutover_key(&operation), "wanted").await?;
-    store::commit(tx).await?;
+    call.on("cluster", cluster.id.as_str(), cluster.name.as_str());
     Ok(operation)
 }
 
+/// Requests the cutover of the live migration into this cluster. Its operation finds the request in
+/// the store, and cuts over when the cluster has almost caught up.
+pub async fn cut_over_migration(call: Call, id: String) -> Result<Plan> {
+    let cluster = call.cluster(&id).await?;
+    let operation = find_awaiting_cutover(&call.app, &cluster).await?;
+    let summary = format!(
+        "cluster {} will take over from the source, and will accept connections",
+        cluster.name
+    );
+    let warning = "the source will stop accepting writes; applications that use it will get \
+                       errors until they connect to the cluster";
+    Ok(Plan::start(Preview::new(summary).warn([warning]), async move {
+        let mut tx = call.app.store.begin_write().await?;
+        store::kv::put(&mut tx, &cutover_key(&operation), "wanted").await?;
+        store::commit(tx).await?;
+        Ok(operation)
+    }))
+}
+
 /// Returns the live migration into the cluster. Fails unless it is ready for its cutover.
-pub async fn find_awaiting_cutover(app: &App, cluster: &Cluster) -> Result<OperationId> {
+async fn find_awaiting_cutover(app: &App, cluster: &Cluster) -> Result<OperationId> {
     let holder = app.runner.blocker(cluster.id.as_str(), Migrate::LOCK).await?;
     let awaits_cutover = |v: &OperationView| {
         v.kind == Migrate::KIND && matches!(v.step.as_deref(), Some(WAIT | STOP))
@@ -292,8 +294,10 @@ pub async fn find_awaiting_cutover(app: &App, cluster: &Cluster) -> Result<Opera
 
 /// Stores a part of an uploaded dump on the primary's host, where it stays until a migration loads
 /// it. Fails while an operation locks the cluster, as that may be loading the dump.
-pub async fn store_dump(app: &App, cluster: &Cluster, offset: u64, data: Vec<u8>) -> Result<()> {
-    require_running(cluster)?;
+pub async fn upload_dump(call: Call, id: String, part: dto::DumpPart) -> Result<()> {
+    let app = &call.app;
+    let cluster = call.cluster(&id).await?;
+    require_running(&cluster)?;
     if let Some(holder) = app.runner.blocker(cluster.id.as_str(), Migrate::LOCK).await? {
         let why = format!(
             "operation {} is running on cluster {}; upload the dump when it has ended",
@@ -306,7 +310,7 @@ pub async fn store_dump(app: &App, cluster: &Cluster, offset: u64, data: Vec<u8>
     let host = crate::services::hosts::host_of_primary(app, &cluster.id).await?;
     app.agent
         .on(host.as_ref())
-        .call(&StoreDump { cluster: cluster.id.clone(), offset, data })
+        .call(&StoreDump { cluster: cluster.id.clone(), offset: part.offset, data: part.data })
         .await
         .map(drop)
 }
@@ -317,7 +321,7 @@ async fn validate_source(
     app: &App,
     target: &Topology,
     engine: &EngineEntry,
-    new: &NewSource,
+    new: &dto::MigrationSource,
 ) -> Result<(SourceDatabase, Vec<MigrationCheck>)> {
     let profile = engine.migration.clone().unwrap_or_default();
     let migration_source::SourceConnection { default_port, tls, options, warnings } =
@@ -326,7 +330,7 @@ async fn validate_source(
     for (field, text) in [
         ("user", new.user.as_str()),
         ("database", new.database.as_str()),
-        ("password", new.password.reveal()),
+        ("password", new.password.as_str()),
     ] {
         if text.len() > 1024 || text.contains(char::is_control) {
             return Err(Error::invalid(field, "must be one line of at most 1024 bytes"));
@@ -356,17 +360,17 @@ async fn validate_source(
     };
     let address =
         resolve_source_address(&app.options.own_addresses, target, &host, port, &options).await?;
-    let NewSource { database, user, password, ca, max_retained, .. } = new.clone();
+    let dto::MigrationSource { database, user, password, ca, max_retained_bytes, .. } = new.clone();
     let source = SourceDatabase {
         host,
         address,
         port,
         database,
         user,
-        password,
+        password: Secret::new(password),
         tls,
         ca,
-        max_retained,
+        max_retained: max_retained_bytes,
         options,
     };
     Ok((source, warnings))

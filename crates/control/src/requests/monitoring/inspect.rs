@@ -1,31 +1,36 @@
-//! Inspects the nodes of a cluster: sessions, prepared transactions, top queries, data and logs.
+//! Inspects the nodes of a cluster: sessions, prepared transactions, top queries and data.
 
 use crate::{
     App,
-    plan::monitoring::connections::session_clients,
-    requests::nodes,
+    plan::monitoring::{
+        connections::session_clients,
+        query_text::{QuerySource, without_values},
+    },
+    requests::{
+        call::{Call, Query},
+        nodes::lookup,
+    },
     services::clusters::{self, gateways, topology},
 };
 use futures::future::join_all;
+use mainstay_api_types as dto;
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
     Error, ErrorCode, ErrorKind, Result, Time,
     browse::{DataItems, DataRows, PageRequest},
     cluster::Cluster,
     node::EngineState,
-    server_log::{LogEntry, LogFilter, LogSearchResult},
+    row_selection::RowSelection,
     workload::{DbSession, LargeItem, LargestItems, PreparedTransaction, QueryStats},
 };
 use mainstay_rpc::{
-    ChunkStream, Verb,
+    Verb,
     verbs::{
-        BrowseItems, BrowseRows, DownloadLogs, EndSession, FoundQueries, GetNodeLogs, ListLargest,
-        ListPrepared, ListSessions, ListTopQueries, SearchLogs,
+        BrowseItems, BrowseRows, EndSession, FoundQueries, ListLargest, ListPrepared, ListSessions,
+        ListTopQueries,
     },
 };
 
-/// The most entries that one request for a log returns.
-const MAX_LOG_ENTRIES: u64 = 5_000;
 const TOP_QUERIES: usize = 50;
 
 /// Sends the verb to every node that is in service. Returns the replies of those that answer,
@@ -58,12 +63,22 @@ pub(super) async fn call_all_nodes<V: Verb>(
     }
 }
 
+/// Returns what the caller may see of a query: a viewer nothing, and only an admin its values.
+/// Servers leave values even in their statistics of some statements, such as the password of
+/// `CREATE ROLE`.
+pub(super) fn redact_query(
+    call: &Call,
+    query: Option<String>,
+    source: QuerySource,
+) -> Option<String> {
+    let text = query.filter(|_| !call.is_viewer())?;
+    Some(if call.may_see_data() { text } else { without_values(&text, source) })
+}
+
 /// Lists the sessions, with warnings about nodes and hosts that did not answer.
-pub async fn sessions(
-    app: &App,
-    cluster: &Cluster,
-    hides_queries: bool,
-) -> Result<(Vec<DbSession>, Vec<String>)> {
+pub async fn list_db_sessions(call: Call, id: String) -> Result<dto::DbSessions> {
+    let app = &call.app;
+    let cluster = &call.cluster(&id).await?;
     let (replies, warnings) = call_all_nodes(app, cluster, |plan| ListSessions { plan }).await?;
     // The gateways are asked after the nodes, so that they know every session that is still open.
     let (reports, left_out) = gateways::connections(app, &cluster.id).await?;
@@ -75,15 +90,18 @@ pub async fn sessions(
     };
     let for_display = |session: DbSession| DbSession {
         client: client(&session),
-        query: session.query.filter(|_| !hides_queries),
+        query: redact_query(&call, session.query, QuerySource::Client),
         ..session
     };
-    Ok((replies.into_iter().flatten().map(for_display).collect(), [warnings, left_out].concat()))
+    let sessions = replies.into_iter().flatten().map(for_display).collect();
+    let (prepared_transactions, unlisted) = prepared_transactions(app, cluster).await?;
+    let warnings = [warnings, left_out, unlisted].concat();
+    Ok(dto::DbSessions { sessions, prepared_transactions, warnings })
 }
 
 /// Lists the prepared transactions of the primaries that answer probes, with warnings about those
 /// that could not list them.
-pub async fn prepared_transactions(
+async fn prepared_transactions(
     app: &App,
     cluster: &Cluster,
 ) -> Result<(Vec<PreparedTransaction>, Vec<String>)> {
@@ -106,16 +124,35 @@ pub async fn prepared_transactions(
     Ok((all, warnings))
 }
 
+pub async fn cancel_query(call: Call, id: String, node: String, session: String) -> Result<()> {
+    let terminates = false;
+    end_session(&call, &id, &node, &session, terminates).await
+}
+
+pub async fn terminate_session(
+    call: Call,
+    id: String,
+    node: String,
+    session: String,
+) -> Result<()> {
+    let terminates = true;
+    end_session(&call, &id, &node, &session, terminates).await
+}
+
 /// Cancels the query of a session on this node, or with `terminates` ends the session.
-pub async fn end_session(
-    app: &App,
-    cluster: &Cluster,
+async fn end_session(
+    call: &Call,
+    id: &str,
     node: &str,
-    session: u64,
+    session: &str,
     terminates: bool,
 ) -> Result<()> {
-    let topology = clusters::load_serving_topology(app, cluster).await?;
-    let plan = topology.plan(nodes::find(&topology, node)?)?;
+    let app = &call.app;
+    let cluster = call.cluster(id).await?;
+    let number = session.parse::<i64>().ok().and_then(|number| u64::try_from(number).ok());
+    let session = number.ok_or_else(|| Error::not_found("session", session))?;
+    let topology = clusters::load_serving_topology(app, &cluster).await?;
+    let plan = topology.plan(lookup::find(&topology, node)?)?;
     let no_session = Error::new(
         ErrorKind::NotFound,
         ErrorCode::SessionEnded,
@@ -139,24 +176,35 @@ pub async fn end_session(
     }
 }
 
-pub(super) fn validate_period(since: Time, until: Time) -> Result<()> {
+/// Returns `since` and `until`. The period ends now at the latest, and lasts an hour by default.
+pub(super) fn parse_period(query: &Query, now: Time) -> Result<(Time, Time)> {
+    let until = query.time("until", now)?.map_or(now, |until| until.min(now));
+    let since = query.time("since", now)?.unwrap_or(until.plus_seconds(-3600));
     if since >= until {
-        return Err(Error::invalid(
-            "since",
-            "the start of the period must be before its end, and in the past",
-        ));
+        let why = "the start of the period must be before its end, and in the past";
+        return Err(Error::invalid("since", why));
     }
-    Ok(())
+    Ok((since, until))
+}
+
+pub async fn show_top_queries(call: Call, id: String) -> Result<dto::TopQueries> {
+    let cluster = call.cluster(&id).await?;
+    let period = parse_period(&call.query, call.app.now())?;
+    let (FoundQueries { mut queries, covers, needs_setting }, warnings) =
+        top_queries(&call.app, &cluster, period).await?;
+    for stats in &mut queries {
+        stats.query = redact_query(&call, stats.query.take(), QuerySource::Statistics);
+    }
+    let (since, until) = covers.unzip();
+    Ok(dto::TopQueries { queries, since, until, needs_setting, warnings })
 }
 
 /// Returns the top queries of all nodes together, with warnings about those that did not answer.
-pub async fn top_queries(
+pub(super) async fn top_queries(
     app: &App,
     cluster: &Cluster,
     (since, until): (Time, Time),
-    hides_queries: bool,
 ) -> Result<(FoundQueries, Vec<String>)> {
-    validate_period(since, until)?;
     let (replies, warnings) =
         call_all_nodes(app, cluster, |plan| ListTopQueries { plan, since, until }).await?;
     // The period from the earliest to the latest moment that any node has figures for.
@@ -167,9 +215,7 @@ pub async fn top_queries(
     for query in replies.into_iter().flat_map(|reply| reply.queries) {
         match queries.iter_mut().find(|sum| sum.id == query.id) {
             Some(sum) => sum.add(&query),
-            None => {
-                queries.push(QueryStats { query: query.query.filter(|_| !hides_queries), ..query })
-            }
+            None => queries.push(query),
         }
     }
     queries.sort_by(|a, b| b.total_seconds.total_cmp(&a.total_seconds));
@@ -177,19 +223,16 @@ pub async fn top_queries(
     Ok((FoundQueries { queries, covers, needs_setting }, warnings))
 }
 
-/// Lists the largest tables or keys of the primary. `hides_keys` removes the names of all items but
-/// tables, as the name of a key can be a secret, such as a session token.
-pub async fn list_largest_items(
-    app: &App,
-    cluster: &Cluster,
-    hides_keys: bool,
-) -> Result<LargestItems> {
-    let mut largest_items =
-        app.agent.call(&ListLargest { plan: primary_plan(app, cluster).await? }).await?;
+/// Lists the largest tables or keys of the primary. A viewer gets only the names of tables, as the
+/// name of a key can be a secret, such as a session token.
+pub async fn show_largest(call: Call, id: String) -> Result<LargestItems> {
+    let cluster = call.cluster(&id).await?;
+    let plan = primary_plan(&call.app, &cluster).await?;
+    let mut largest_items = call.app.agent.call(&ListLargest { plan }).await?;
     largest_items
         .items
         .iter_mut()
-        .filter(|item| hides_keys && item.kind != LargeItem::TABLE)
+        .filter(|item| call.is_viewer() && item.kind != LargeItem::TABLE)
         .for_each(|item| item.name = None);
     Ok(largest_items)
 }
@@ -203,73 +246,32 @@ async fn primary_plan(app: &App, cluster: &Cluster) -> Result<NodePlan> {
     clusters::load_serving_topology(app, cluster).await?.primary_plan()
 }
 
-pub async fn browse_items(app: &App, cluster: &Cluster, request: PageRequest) -> Result<DataItems> {
-    app.agent.call(&BrowseItems { plan: primary_plan(app, cluster).await?, request }).await
-}
-
-pub async fn browse_rows(app: &App, cluster: &Cluster, request: PageRequest) -> Result<DataRows> {
-    app.agent.call(&BrowseRows { plan: primary_plan(app, cluster).await?, request }).await
-}
-
-/// Fails if queries and values are to be hidden in a log whose format Mainstay does not know.
-async fn require_filterable_log(app: &App, cluster: &Cluster, filter: &LogFilter) -> Result<()> {
-    if !filter.hides_queries
-        || (!cluster.setup.attached && app.engine_supports(&cluster.engine, "log_filters").await?)
-    {
-        return Ok(());
+fn page_request(query: &Query, name: &str) -> PageRequest {
+    PageRequest {
+        database: query.get("database").map(Into::into),
+        name: name.into(),
+        cursor: query.get("cursor").map(Into::into),
+        ..PageRequest::default()
     }
-    let name = &cluster.name;
-    Err(Error::forbidden(format!(
-        "the logs of cluster {name} need the role admin, because Mainstay cannot hide queries and data in them"
-    )))
 }
 
-/// Returns the name of the node, and the matching entries of its log.
-pub async fn logs(
-    app: &App,
-    cluster: &Cluster,
-    node: &str,
-    filter: LogFilter,
-    limit: u64,
-    cursor: Option<String>,
-) -> Result<(String, LogSearchResult)> {
-    if !(1..=MAX_LOG_ENTRIES).contains(&limit) {
-        return Err(Error::invalid(
-            "lines",
-            format!("the number of lines must be 1 to {MAX_LOG_ENTRIES}"),
-        ));
-    }
-    require_filterable_log(app, cluster, &filter).await?;
-    let topology = topology::load(app, &cluster.id).await?;
-    let node = nodes::find(&topology, node)?;
-    // An attached cluster is asked only for the last lines, if the request has no filter and no
-    // cursor.
-    let is_plain = cursor.is_none()
-        && filter == LogFilter { hides_queries: filter.hides_queries, ..LogFilter::default() };
-    if is_plain && cluster.setup.attached {
-        let lines = app.agent.call(&GetNodeLogs { node: node.id.clone(), lines: limit }).await?;
-        let entries: Vec<_> =
-            lines.into_iter().map(|text| LogEntry { text, ..LogEntry::default() }).collect();
-        return Ok((
-            node.name.clone(),
-            LogSearchResult { matches: entries.len() as u64, entries, cursor: String::new() },
-        ));
-    }
-    Ok((
-        node.name.clone(),
-        app.agent.call(&SearchLogs { plan: topology.plan(node)?, filter, limit, cursor }).await?,
-    ))
+/// Lists a page of the tables or keys that match `pattern`.
+pub async fn browse_data(call: Call, id: String) -> Result<DataItems> {
+    let cluster = call.cluster(&id).await?;
+    let request = page_request(&call.query, call.query.get("pattern").unwrap_or_default());
+    let plan = primary_plan(&call.app, &cluster).await?;
+    call.app.agent.call(&BrowseItems { plan, request }).await
 }
 
-/// Returns the name of the node, and its log as a stream.
-pub async fn download_logs(
-    app: &App,
-    cluster: &Cluster,
-    node: &str,
-    filter: LogFilter,
-) -> Result<(String, ChunkStream)> {
-    require_filterable_log(app, cluster, &filter).await?;
-    let topology = topology::load(app, &cluster.id).await?;
-    let plan = topology.plan(nodes::find(&topology, node)?)?;
-    Ok((plan.name.clone(), app.agent.call_streaming(&DownloadLogs { plan, filter }).await?))
+/// Returns a page of a table's rows, or of a key's value.
+pub async fn browse_rows(call: Call, id: String) -> Result<DataRows> {
+    let Call { app, query, .. } = &call;
+    let cluster = call.cluster(&id).await?;
+    let name = query.get("name").ok_or_else(|| Error::invalid("name", "choose a table or key"))?;
+    let selection = RowSelection::parse(
+        query.get("filter").unwrap_or_default(),
+        query.get("sort").unwrap_or_default(),
+    )?;
+    let request = PageRequest { selection, ..page_request(query, name) };
+    app.agent.call(&BrowseRows { plan: primary_plan(app, &cluster).await?, request }).await
 }

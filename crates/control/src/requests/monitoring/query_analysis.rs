@@ -1,10 +1,16 @@
 //! Analyzes a cluster's top queries, those that took the most time: the trend and the plan of one
 //! query, and advice on indexes.
 
-use super::inspect::{call_all_nodes, top_queries, validate_period};
-use crate::{App, plan::monitoring::index_advice::combine, services::clusters};
+use super::inspect::{call_all_nodes, parse_period, redact_query, top_queries};
+use crate::{
+    App,
+    plan::monitoring::{index_advice::combine, query_text::QuerySource},
+    requests::call::Call,
+    services::clusters,
+};
+use mainstay_api_types as dto;
 use mainstay_model::{
-    Error, ErrorCode, Result, Time,
+    Error, ErrorCode, Result, Role, Time,
     cluster::Cluster,
     query_analysis::{ExplainRequest, IndexAdvice, MAX_STATEMENT_CHARS, NodeTrend, QueryPlan},
     workload::QueryStats,
@@ -14,16 +20,22 @@ use mainstay_rpc::verbs::{GetIndexAdvice, GetQueryPlan, GetQueryTrend};
 /// For how many days the hosts keep top queries.
 const HISTORY_DAYS: i64 = 7;
 
+pub async fn show_query_trend(call: Call, id: String, query: String) -> Result<dto::QueryTrend> {
+    let cluster = call.cluster(&id).await?;
+    let period = parse_period(&call.query, call.app.now())?;
+    let mut found = trend(&call.app, &cluster, &query, period).await?;
+    found.query.query = redact_query(&call, found.query.query.take(), QuerySource::Statistics);
+    Ok(found)
+}
+
 /// The query with its figures in the period, its trend on each node that knows it, and warnings
 /// about the nodes that did not answer.
-pub async fn trend(
+async fn trend(
     app: &App,
     cluster: &Cluster,
     id: &str,
     (since, until): (Time, Time),
-    hides_queries: bool,
-) -> Result<(QueryStats, Vec<NodeTrend>, Vec<String>)> {
-    validate_period(since, until)?;
+) -> Result<dto::QueryTrend> {
     let (replies, warnings) =
         call_all_nodes(app, cluster, |plan| GetQueryTrend { plan, id: id.into(), since, until })
             .await?;
@@ -37,32 +49,35 @@ pub async fn trend(
             .with_hint("it is not among the top queries of this period");
         return Err(warnings.iter().fold(unknown, |error, warning| error.with_hint(warning)));
     };
-    Ok((QueryStats { query: sum.query.filter(|_| !hides_queries), ..sum }, nodes, warnings))
+    Ok(dto::QueryTrend { query: sum, nodes, warnings })
 }
 
-/// Plans the top query `id` on the primary, or `statement` in its place and in its database.
-/// `values` are for its parameters. `may_see_data` says whether the caller may see values of rows,
-/// which some engines put into their plans.
-pub async fn explain(
-    app: &App,
-    cluster: &Cluster,
-    id: &str,
-    statement: Option<String>,
-    values: Vec<String>,
-    may_see_data: bool,
+/// Plans the top query on the primary, or the request's statement in its place and in its database.
+pub async fn explain_query(
+    call: Call,
+    id: String,
+    query: String,
+    request: dto::ExplainQuery,
 ) -> Result<QueryPlan> {
+    let app = &call.app;
+    let cluster = &call.cluster(&id).await?;
+    let dto::ExplainQuery { values, statement } = request;
+    // The plan for a value tells whether a row has it, and may show that row's other values.
+    if !values.is_empty() || statement.is_some() {
+        call.require(Role::Admin)?;
+    }
     validate_texts(statement.as_deref(), &values)?;
     require_support(app, cluster).await?;
     let topology = clusters::load_serving_topology(app, cluster).await?;
     let primary = topology.primary()?;
     let now = app.now();
-    let (query, ..) = trend(app, cluster, id, (now.plus_days(-HISTORY_DAYS), now), false).await?;
+    let query = trend(app, cluster, &query, (now.plus_days(-HISTORY_DAYS), now)).await?.query;
     let request = ExplainRequest {
         database: query.database,
         is_recorded: statement.is_none(),
         statement: statement.or(query.query).unwrap_or_default(),
         values,
-        may_see_data,
+        may_see_data: call.may_see_data(),
     };
     let verb = GetQueryPlan { plan: topology.plan(primary)?, request };
     let mut plan = app.agent.call(&verb).await?;
@@ -98,10 +113,12 @@ async fn require_support(app: &App, cluster: &Cluster) -> Result<()> {
 
 /// Asks all nodes for advice on indexes for the top queries of the last day, and combines it. The
 /// advice names the nodes that it lacks.
-pub async fn index_advice(app: &App, cluster: &Cluster) -> Result<IndexAdvice> {
+pub async fn show_index_advice(call: Call, id: String) -> Result<IndexAdvice> {
+    let app = &call.app;
+    let cluster = &call.cluster(&id).await?;
     require_support(app, cluster).await?;
     let now = app.now();
-    let (top, _) = top_queries(app, cluster, (now.plus_days(-1), now), false).await?;
+    let (top, _) = top_queries(app, cluster, (now.plus_days(-1), now)).await?;
     let (replies, mut left_out) =
         call_all_nodes(app, cluster, |plan| GetIndexAdvice { plan, queries: top.queries.clone() })
             .await?;
