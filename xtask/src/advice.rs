@@ -34,7 +34,7 @@ const EXCEPTIONS: &[&str] = &[
     // A field with a command to copy, not a message.
     "control/src/requests/hosts/disk_use.rs",
     // The instructions in a kit's file.
-    "api/src/kit.rs",
+    "control/src/requests/restores/kit_document.rs",
     // The text of a notification.
     "plan/src/monitoring/notices.rs",
     // The reason why a step cannot be undone is a constant of its table.

@@ -19,7 +19,6 @@ mod guard;
 mod handler;
 mod hosts;
 mod idempotency;
-mod kit;
 mod last_used;
 mod limit_gauges;
 mod limits;
@@ -39,8 +38,6 @@ mod tls;
 mod views;
 
 pub use endpoint::{Endpoint, RouteAccess};
-pub use routes::new_storage;
-pub use views::{found, operation};
 
 use crate::{feed::follow, rate::Rate, shared::ApiState};
 use axum::{

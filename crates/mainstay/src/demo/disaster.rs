@@ -48,7 +48,7 @@ pub(super) async fn prepare(session: &Session, workspace: &DemoWorkspace) -> Out
     write(
         "Added the storage offsite, a directory that stands in for a bucket, and saved the recovery kit.",
     )?;
-    let spec = storages::unsaved_spec(&mainstay_api::new_storage(storage)?)?;
+    let spec = storages::unsaved_spec(&storages::input::new_storage(storage)?)?;
     Ok(Kit { key: Secret::new(kit.key), made_at: Some(kit.made_at), storages: vec![spec] })
 }
 

@@ -27,7 +27,7 @@ use mainstay_control::{
         },
         reconcile,
     },
-    services::backups::{control_plane_key, own_history},
+    services::backups::{control_plane_key, own_history, self_backup_timing},
     tasks::backups::self_backup,
 };
 use mainstay_drivers::storage::Storages;
@@ -382,11 +382,11 @@ impl PlannedRecovery {
         let backed_up =
             self_backup::check(&server.app, &self.data_dir.join(SELF_BACKUP_DIR), &mut None, true)
                 .await;
-        let failed = self_backup::list(&server.app)
+        let failed = self_backup_timing::list(&server.app)
             .await
             .unwrap_or_default()
             .into_iter()
-            .filter_map(|copy| Some((copy.storage_name, copy.error?)));
+            .filter_map(|copies| Some((copies.storage.name, copies.status.error?)));
         warnings.extend(failed.map(|(storage, reason)| {
             format!("Mainstay could not back itself up to storage {storage}: {reason}")
         }));

@@ -25,13 +25,16 @@ use mainstay_cli::{
     progress::Progress,
     session,
 };
-use mainstay_control::requests::restores::{
-    disaster::{
-        GroupChoice, Options, Watcher,
-        plan::{Action, ClusterPlan},
-        restore::{ClusterResult, RecoveryOutcome},
+use mainstay_control::requests::{
+    operation_view,
+    restores::{
+        disaster::{
+            GroupChoice, Options, Watcher,
+            plan::{Action, ClusterPlan},
+            restore::{ClusterResult, RecoveryOutcome},
+        },
+        reconcile::findings::MissingCluster,
     },
-    reconcile::findings::MissingCluster,
 };
 use mainstay_model::{ErrorCode, Time, control_plane_key, text::pluralize};
 use mainstay_operations::OperationView;
@@ -221,7 +224,7 @@ impl Watcher for TerminalWatcher {
     fn progress(&self, operation: OperationView) {
         let mut progress = self.0.lock();
         let is_active = operation.status.is_active();
-        progress.get_or_insert_default().show(&mainstay_api::operation(operation));
+        progress.get_or_insert_default().show(&operation_view::operation(operation));
         if !is_active {
             *progress = None;
         }

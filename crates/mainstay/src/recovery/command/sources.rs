@@ -18,7 +18,10 @@ use mainstay_cli::{
 };
 use mainstay_control::{
     plan::storages::deletions::{self, Incident},
-    requests::storages::{self, deleted},
+    requests::{
+        restores,
+        storages::{self, deleted},
+    },
 };
 use mainstay_drivers::storage::StorageSpec;
 use mainstay_model::{Error, Secret, Time};
@@ -87,7 +90,7 @@ impl RepositoryFinder<'_> {
             )
             .await?
             .into_iter()
-            .map(mainstay_api::found)
+            .map(restores::view::found)
             .collect());
         };
         let (storage, place) = source.parts();
@@ -278,7 +281,7 @@ fn named_source(
 pub(super) fn to_spec(source: Source, as_of: Option<Time>) -> Outcome<StorageSpec> {
     match source {
         Source::Place(place) => {
-            let spec = storages::unsaved_spec(&mainstay_api::new_storage(*place)?)?;
+            let spec = storages::unsaved_spec(&storages::input::new_storage(*place)?)?;
             Ok(StorageSpec { place: spec.place.with_as_of(as_of)?, ..spec })
         }
         Source::Storage(name) => Err(Failure::usage(format!(
