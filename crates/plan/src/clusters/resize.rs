@@ -20,10 +20,6 @@ pub struct SizeRequest {
 }
 
 impl SizeRequest {
-    pub fn is_empty(&self) -> bool {
-        *self == SizeRequest::default()
-    }
-
     /// Resolves the request to a size. The first of the `offered` plans is the whole machine. An
     /// amount that is left out stays as it is.
     pub fn choose(&self, offered: Vec<SizePlan>, current: Option<&SizePlan>) -> Result<SizePlan> {

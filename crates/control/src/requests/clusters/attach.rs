@@ -39,7 +39,8 @@ pub async fn attach_cluster(call: Call, request: dto::AttachCluster) -> Result<P
     if request.user.is_some() != request.password.is_some() {
         return Err(Error::invalid("user", "give both user and password, or neither"));
     }
-    let schedule = schedules::wish(request.schedule.clone().unwrap_or_default())?;
+    let schedule = request.schedule.clone().unwrap_or_default();
+    schedules::validate(&schedule)?;
     let entry = engines::get(&call.app, &request.engine).await.ok();
     let experimental = entry.and_then(|entry| entry.experimental_note());
     let (topology, is_new) = plan_attach(&call.app, &call.project, request).await?;
@@ -60,7 +61,7 @@ pub async fn attach_cluster(call: Call, request: dto::AttachCluster) -> Result<P
 
 /// Returns the steps with which a user restores the backup of an attached cluster.
 pub async fn show_restore_steps(call: Call, id: String) -> Result<dto::RestoreSteps> {
-    let backup = backups::resolve(&call.app, &call.project.id, &id).await?;
+    let backup = backups::lookup::resolve(&call.app, &call.project.id, &id).await?;
     let steps = backups::restore_steps(&call.app, &backup).await?;
     Ok(dto::RestoreSteps { backup: backup.id.to_string(), steps })
 }
@@ -176,7 +177,7 @@ async fn save(
     by: &Actor,
     topology: &Topology,
     is_new: bool,
-    mut schedule: schedules::SetSchedule,
+    mut schedule: dto::SetSchedule,
 ) -> Result<OperationId> {
     let Topology { cluster, nodes, accounts, .. } = topology;
     let keep_last =

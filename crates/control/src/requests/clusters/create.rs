@@ -18,10 +18,10 @@ use crate::{
         nodes::multi_primary,
     },
     requests::{
-        self,
         backups::{pitr, schedules},
-        clusters::{maintenance_window::WindowChange, protection},
-        hosts::machines::{self, PlannedRental, RentalRequest, SpreadRule},
+        call::{Call, Plan, Preview, Reply},
+        clusters::{allow_list, maintenance_window::describe_window, protection, settings},
+        hosts::machines::{self, PlannedRental, SpreadRule},
     },
     services::{
         backups::cluster_storages,
@@ -29,15 +29,18 @@ use crate::{
         hosts::engines,
     },
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
-    ActionKind, AllowEntry, ClusterId, ClusterName, Error, ErrorCode, HostId, Message, OperationId,
-    Result, StorageId,
+    ActionKind, ClusterId, ClusterName, Error, ErrorCode, HostId, Message, OperationId, Result,
+    StorageId,
     amount::approximate_size,
-    build::EngineBuild,
+    build::{EngineBuild, plain_version, split_engine},
     cluster::{Cluster, ClusterMode},
     engine::RecommendedSetting,
     locale,
+    maintenance::MaintenanceWindow,
     project::Project,
+    schedule::Schedule,
     text::pluralize,
     wal::PitrConfig,
 };
@@ -45,52 +48,125 @@ use mainstay_operations::LockMode;
 use mainstay_store as store;
 use std::collections::BTreeMap;
 
-/// The options of `cluster create`.
-#[derive(Debug, Clone, Default)]
-pub struct NewCluster {
-    pub name: String,
-    pub engine: String,
-    pub version: Option<String>,
-    /// Whether a build is installed, if no installed version matches.
-    pub install: bool,
-    /// The IDs of the known holes that the build may have.
-    pub accept_vulnerabilities: Vec<String>,
-    pub mode: Option<ClusterMode>,
-    pub replicas: Option<u32>,
-    pub shards: Option<u32>,
-    pub auto_failover: Option<bool>,
-    /// Name of the plan that gives its nodes their size. `None`: they share the whole machine.
-    pub plan: Option<String>,
-    /// Names of hosts: one for all nodes, or one for each. Empty: they are spread.
-    pub hosts: Vec<String>,
-    /// In place of `hosts` and `plan`: a new machine for each node.
-    pub machines: Option<RentalRequest>,
-    /// The collation of text, for engines that have the choice.
-    pub locale: Option<String>,
-    pub settings: BTreeMap<String, String>,
-    pub allow_list: Vec<AllowEntry>,
-    /// `None`: yes, if the endpoint is at a network address.
-    pub require_tls: Option<bool>,
-    pub maintenance_window: WindowChange,
-    /// Names or IDs. `None`: `local`, and an off-site storage if the project has one.
-    pub storages: Option<Vec<String>>,
-    pub schedule: schedules::SetSchedule,
-    /// `None`: on, if the engine and the mode have it. Where no storage is named, the WAL goes
-    /// where the schedule's backups go.
-    pub pitr: Option<pitr::PitrRequest>,
-    /// Whether the creation ends with a backup. `None`: yes.
-    pub first_backup: Option<bool>,
+pub async fn create_cluster(call: Call, mut new: dto::CreateCluster) -> Result<Plan> {
+    (new.engine, new.version) = split_engine(&new.engine, new.version.as_deref())?;
+    new.machines = new.machines.map(|order| machines::order(&call, order)).transpose()?;
+    // These two are refused before any host or provider is asked.
+    allow_list::entries(new.allow_list.clone())?;
+    new.schedule.iter().try_for_each(schedules::validate)?;
+    let (deployment, rental) = plan_create(&call.app, &call.project, &new).await?;
+    let preview = call.preview(preview_creation(&call, &new, &deployment, rental.as_ref())).await?;
+    Ok(Plan::new(preview, async move {
+        let app = &call.app;
+        let requested_settings = new.settings.clone();
+        let (cluster, operation) =
+            submit_planned(app, &call.actor, &call.project, new, (deployment, rental)).await?;
+        call.on("cluster", cluster.id.as_str(), cluster.name.as_str());
+        let entry = engines::get(app, &cluster.engine).await.ok();
+        let experimental = entry.and_then(|entry| entry.experimental_note());
+        let release = (cluster.engine.as_str(), cluster.version.as_str());
+        let unit_warnings =
+            settings::assumed_units(app, release, &requested_settings).await.unwrap_or_default();
+        let reply = Reply::creating(operation, "cluster", cluster.id.as_str());
+        Ok(reply.warn(unit_warnings).warn(experimental))
+    }))
 }
 
-impl NewCluster {
-    pub fn has_first_backup(&self, app: &App) -> bool {
-        self.first_backup.unwrap_or(app.options.protects_by_default)
-    }
+/// Names the hosts, backups and settings that the cluster gets.
+async fn preview_creation(
+    call: &Call,
+    new: &dto::CreateCluster,
+    deployment: &Deployment,
+    rental: Option<&PlannedRental>,
+) -> Result<Preview> {
+    let app = &call.app;
+    let project = &call.project;
+    let summary = describe_deployment(app, deployment).await?;
+    let mut cluster = clusters::new_cluster_record(app, project, deployment);
+    cluster.setup.storages = choose_storages(app, project, new).await?;
+    let wanted_schedule = new.schedule.clone().unwrap_or_default();
+    let (schedule, storages) =
+        schedules::plan_first_schedule(app, &cluster, wanted_schedule).await?;
+    let pitr_config = initial_pitr_config(app, &cluster, new).await?;
+    let pitr_keep_days = pitr_config.map(|config| config.keep_days);
+    let recommended: Vec<String> = recommended_settings(app, deployment, new)
+        .await?
+        .into_iter()
+        .map(|setting| format!("{}={}: {}", setting.name, setting.value, setting.reason))
+        .collect();
+    let release = (deployment.engine.as_str(), deployment.version.as_str());
+    let unit_warnings = settings::assumed_units(app, release, &new.settings).await?;
+    let preview = match rental {
+        Some(rental) => {
+            Preview::of::<OnMachines<CreateCluster>>(summary).also(rental.sentence.clone())
+        }
+        None if app.agent.is_single_host() => Preview::of::<CreateCluster>(summary),
+        None => {
+            let hosts = choose_hosts(app, project, deployment, new).await?.names.join(", ");
+            Preview::of::<CreateCluster>(summary).also(format!("hosts of the nodes: {hosts}"))
+        }
+    };
+    let require_tls = protection::requires_tls(app, new.require_tls);
+    let window = window(app, &deployment.engine, new).await?;
+    let preview = preview
+        .without(if has_first_backup(app, new) { &[] } else { &[first_backup::FIRST_BACKUP] })
+        .hiding(if deployment.replicas == 0 { &["seed_replicas"] } else { &[] })
+        .warn(deployment.warnings.clone())
+        .warn(unit_warnings)
+        .also(describe_backups(&schedule, &storages))
+        .also_all(pitr_keep_days.map(describe_pitr))
+        .also_all(require_tls.then_some("clients must use TLS"))
+        .also_all(window.as_ref().map(describe_window))
+        .also_all(recommended.clone());
+    Ok(preview.creating(dto::PlannedCluster {
+        version: plain_version(&deployment.version).into(),
+        require_tls,
+        backup_times: schedule.timing.times().iter().map(ToString::to_string).collect(),
+        backup_keep_days: schedule.retention.days,
+        backup_storages: storages,
+        pitr_keep_days,
+        maintenance_window: window.map(|setting| dto::MaintenanceWindow {
+            window: setting.window.to_string(),
+            time_zone: setting.window.begins.time_zone.clone(),
+            auto_upgrade: setting.auto_upgrade,
+            weekly_restart: setting.weekly_restart,
+            next_begins_at: None,
+            next_ends_at: None,
+        }),
+        recommended_settings: recommended,
+    }))
+}
+
+async fn describe_deployment(app: &App, deployment: &Deployment) -> Result<String> {
+    let Deployment { engine, name, plan, shards, .. } = deployment;
+    let version = plain_version(&deployment.version);
+    let size = plan.as_ref().map(|plan| format!(", plan {}", plan.name)).unwrap_or_default();
+    let replicas = pluralize(deployment.replicas, "replica");
+    let nodes = match *shards {
+        Some(shards) => format!("{} with {replicas} each", pluralize(shards, "shard")),
+        None => replicas,
+    };
+    let mode = deployment.mode.label(engines::needs_quorum(app, engine).await?);
+    Ok(format!("{engine} {version} cluster {name}, mode {mode}, {nodes}{size}"))
+}
+
+fn describe_backups(schedule: &Schedule, storages: &[String]) -> String {
+    let retention = schedule.retention.days.map_or("backups are kept".into(), |days| {
+        format!("each backup is kept {}", pluralize(days, "day"))
+    });
+    format!("backed up {}; {retention} in storage {}", schedule.timing, storages.join(" and "))
+}
+
+fn describe_pitr(keep_days: i64) -> String {
+    format!(
+        "point-in-time recovery (PITR) will be enabled; it will cover at least the last {}",
+        pluralize(keep_days, "day")
+    )
 }
 
 /// Returns the mode and the number of replicas, which is per shard in a sharded cluster. Each is
 /// derived from the other if it is missing. Fails if the options contradict each other.
-async fn mode_and_replicas(app: &App, new: &NewCluster) -> Result<(ClusterMode, u32)> {
+async fn mode_and_replicas(app: &App, new: &dto::CreateCluster) -> Result<(ClusterMode, u32)> {
     let is_sharded = new.shards.is_some() || new.mode == Some(ClusterMode::Sharded);
     let default_replicas = match new.mode {
         _ if is_sharded => 1,
@@ -156,7 +232,7 @@ async fn mode_and_replicas(app: &App, new: &NewCluster) -> Result<(ClusterMode, 
 pub async fn plan_create(
     app: &App,
     project: &Project,
-    new: &NewCluster,
+    new: &dto::CreateCluster,
 ) -> Result<(Deployment, Option<PlannedRental>)> {
     let name = ClusterName::parse(&new.name)?;
     let (mode, replicas) = mode_and_replicas(app, new).await?;
@@ -179,9 +255,7 @@ pub async fn plan_create(
     }
     // The locale, the settings and the window are only validated here. `submit_planned` saves them.
     new.locale.as_deref().map(locale::parse).transpose()?;
-    let settings =
-        requests::clusters::settings::normalize(app, (&entry.name, &version), &new.settings)
-            .await?;
+    let settings = settings::normalize(app, (&entry.name, &version), &new.settings).await?;
     if app.cluster_by_name(&project.id, name.as_str()).await.is_ok() {
         return Err(Error::conflict(
             ErrorCode::NameTaken,
@@ -191,7 +265,7 @@ pub async fn plan_create(
     if protection::requires_tls(app, new.require_tls) {
         gateways::require_tls_support(app, &ClusterId::new()).await?;
     }
-    protection::window(app, &entry.name, &new.maintenance_window).await?;
+    window(app, &entry.name, new).await?;
     let plan = plans::choose(app, new.plan.as_deref()).await?;
     let experimental = entry.experimental_note();
     let download =
@@ -248,11 +322,11 @@ async fn place_on_hosts(
     app: &App,
     project: &Project,
     deployment: &mut Deployment,
-    new: &NewCluster,
+    new: &dto::CreateCluster,
     settings: &BTreeMap<String, String>,
 ) -> Result<Vec<String>> {
     let Placement { mut warnings, hosts, .. } = choose_hosts(app, project, deployment, new).await?;
-    requests::clusters::settings::validate_on_hosts(
+    settings::validate_on_hosts(
         app,
         (&deployment.engine, &deployment.version),
         &hosts,
@@ -281,8 +355,8 @@ async fn place_on_hosts(
 async fn place_on_new_machines(
     app: &App,
     deployment: &mut Deployment,
-    new: &NewCluster,
-    rental_request: &RentalRequest,
+    new: &dto::CreateCluster,
+    rental_request: &dto::MachineOrder,
 ) -> Result<PlannedRental> {
     if !new.hosts.is_empty() || new.plan.is_some() {
         return Err(Error::invalid(
@@ -300,7 +374,7 @@ async fn place_on_new_machines(
 }
 
 /// Warns if clients could not reach a cluster on rented machines.
-fn unreachable_warnings(app: &App, new: &NewCluster) -> Vec<String> {
+fn unreachable_warnings(app: &App, new: &dto::CreateCluster) -> Vec<String> {
     match app.options.endpoint_address {
         None => vec!["only programs on the hosts themselves can connect; for others, start Mainstay with --endpoint-address".into()],
         Some(_) if new.allow_list.is_empty() => {
@@ -314,7 +388,7 @@ fn unreachable_warnings(app: &App, new: &NewCluster) -> Vec<String> {
 /// other checks, so that no download is in vain.
 async fn install_warning(
     app: &App,
-    new: &NewCluster,
+    new: &dto::CreateCluster,
     mode: ClusterMode,
     missing: Option<&EngineBuild>,
 ) -> Result<Option<String>> {
@@ -331,11 +405,11 @@ async fn install_warning(
 }
 
 /// Returns the hosts on which the cluster's nodes would be.
-pub async fn choose_hosts(
+async fn choose_hosts(
     app: &App,
     project: &Project,
     deployment: &Deployment,
-    new: &NewCluster,
+    new: &dto::CreateCluster,
 ) -> Result<Placement> {
     let cluster = clusters::new_cluster_record(app, project, deployment);
     clusters::choose_hosts(app, &cluster, deployment.shards, deployment.replicas + 1, &new.hosts)
@@ -346,7 +420,7 @@ pub async fn create(
     app: &App,
     by: &Actor,
     project: &Project,
-    new: NewCluster,
+    new: dto::CreateCluster,
 ) -> Result<(Cluster, OperationId)> {
     let planned = plan_create(app, project, &new).await?;
     submit_planned(app, by, project, new, planned).await
@@ -358,7 +432,7 @@ pub async fn submit_planned(
     app: &App,
     by: &Actor,
     project: &Project,
-    new: NewCluster,
+    new: dto::CreateCluster,
     (mut deployment, rental): (Deployment, Option<PlannedRental>),
 ) -> Result<(Cluster, OperationId)> {
     deployment.version =
@@ -371,20 +445,17 @@ pub async fn submit_planned(
         cluster.setup.reasons.insert(recommendation.name, recommendation.reason);
     }
     let release = (deployment.engine.as_str(), deployment.version.as_str());
-    cluster
-        .settings
-        .extend(requests::clusters::settings::normalize(app, release, &new.settings).await?);
+    cluster.settings.extend(settings::normalize(app, release, &new.settings).await?);
     cluster.setup.storages = choose_storages(app, project, &new).await?;
     cluster.pitr = initial_pitr_config(app, &cluster, &new).await?;
-    let first_backup = match new.has_first_backup(app) {
+    let first_backup = match has_first_backup(app, &new) {
         true => first_backup::Progress::Awaited,
         false => first_backup::Progress::Skipped,
     };
-    cluster.allow_list = new.allow_list;
+    cluster.allow_list = allow_list::entries(new.allow_list.clone())?;
     cluster.setup.require_tls = protection::requires_tls(app, new.require_tls);
     cluster.setup.is_tls_by_default = cluster.setup.require_tls && new.require_tls.is_none();
-    cluster.setup.maintenance_window =
-        protection::window(app, &cluster.engine, &new.maintenance_window).await?.map(Box::new);
+    cluster.setup.maintenance_window = window(app, &cluster.engine, &new).await?.map(Box::new);
     let shards = deployment.shards;
     let count = deployment.replicas + 1;
     let nodes = match &rental {
@@ -429,14 +500,35 @@ pub async fn submit_planned(
     };
     let mut tx = app.store.begin_write().await?;
     clusters::insert_rows(app, &mut tx, &cluster, &nodes, &accounts).await?;
-    schedules::insert_first(app, &mut tx, &cluster, new.schedule).await?;
+    schedules::insert_first(app, &mut tx, &cluster, new.schedule.unwrap_or_default()).await?;
     let operation = app.runner.submit_in(&mut tx, submit).await?;
     store::commit(tx).await?;
     app.runner.wake();
     Ok((cluster, operation))
 }
 
-async fn choose_storages(app: &App, project: &Project, new: &NewCluster) -> Result<Vec<StorageId>> {
+fn has_first_backup(app: &App, new: &dto::CreateCluster) -> bool {
+    new.first_backup.unwrap_or(app.options.protects_by_default)
+}
+
+async fn window(
+    app: &App,
+    engine: &str,
+    new: &dto::CreateCluster,
+) -> Result<Option<MaintenanceWindow>> {
+    protection::window(app, engine, &new.maintenance_window.clone().unwrap_or_default()).await
+}
+
+/// The storages that the request names for the schedule.
+fn schedule_storages(new: &dto::CreateCluster) -> Option<&[String]> {
+    new.schedule.as_ref()?.storages.as_deref()
+}
+
+async fn choose_storages(
+    app: &App,
+    project: &Project,
+    new: &dto::CreateCluster,
+) -> Result<Vec<StorageId>> {
     let mut conn = app.store.read().await?;
     match &new.storages {
         Some(named) => cluster_storages::resolve(&mut conn, &project.id, named).await,
@@ -444,7 +536,7 @@ async fn choose_storages(app: &App, project: &Project, new: &NewCluster) -> Resu
             cluster_storages::defaults_for_new_cluster(
                 &mut conn,
                 &project.id,
-                new.schedule.storages.as_deref(),
+                schedule_storages(new),
             )
             .await
         }
@@ -456,9 +548,9 @@ async fn choose_storages(app: &App, project: &Project, new: &NewCluster) -> Resu
 async fn initial_pitr_config(
     app: &App,
     cluster: &Cluster,
-    new: &NewCluster,
+    new: &dto::CreateCluster,
 ) -> Result<Option<PitrConfig>> {
-    let mut wanted = match &new.pitr {
+    let mut wanted = match &new.point_in_time {
         Some(chosen) => chosen.clone(),
         None => protection::default_pitr(app, cluster).await?,
     };
@@ -466,63 +558,24 @@ async fn initial_pitr_config(
         return Ok(None);
     }
     if wanted.storages.is_empty() {
-        wanted.storages = new.schedule.storages.clone().unwrap_or_default();
+        wanted.storages = schedule_storages(new).unwrap_or_default().to_vec();
     }
     pitr::resolve_config(app, cluster, &wanted).await
 }
 
-/// How a new cluster would be backed up.
-pub struct PlannedBackups {
-    pub schedule: schedules::ScheduleView,
-    /// `None` without point-in-time recovery.
-    pub pitr_keep_days: Option<i64>,
-}
-
-impl PlannedBackups {
-    /// Returns the sentences for the summary of the creation.
-    pub fn describe(&self) -> Vec<String> {
-        let schedules::ScheduleView { schedule, storages, .. } = &self.schedule;
-        let retention = schedule.retention.days.map_or("backups are kept".into(), |days| {
-            format!("each backup is kept {}", pluralize(days, "day"))
-        });
-        let storages = storages.join(" and ");
-        let backups = format!("backed up {}; {retention} in storage {storages}", schedule.timing);
-        let pitr = self.pitr_keep_days.map(|days| {
-            format!(
-                "point-in-time recovery (PITR) will be enabled; it will cover at least the last {}",
-                pluralize(days, "day")
-            )
-        });
-        std::iter::once(backups).chain(pitr).collect()
-    }
-}
-
-pub async fn plan_backups(
-    app: &App,
-    project: &Project,
-    deployment: &Deployment,
-    new: &NewCluster,
-) -> Result<PlannedBackups> {
-    let mut cluster = clusters::new_cluster_record(app, project, deployment);
-    cluster.setup.storages = choose_storages(app, project, new).await?;
-    let schedule = schedules::plan_first_schedule(app, &cluster, new.schedule.clone()).await?;
-    let pitr = initial_pitr_config(app, &cluster, new).await?;
-    Ok(PlannedBackups { schedule, pitr_keep_days: pitr.map(|config| config.keep_days) })
-}
-
 /// Returns the recommendations for the plan or the machine, for those settings of a new cluster
 /// that the user did not choose.
-pub async fn recommended_settings(
+async fn recommended_settings(
     app: &App,
     deployment: &Deployment,
-    new: &NewCluster,
+    new: &dto::CreateCluster,
 ) -> Result<Vec<RecommendedSetting>> {
     let Deployment { engine, version, plan, hosts, .. } = deployment;
-    let mut all = requests::clusters::settings::recommend_for_hosts(
+    let mut all = settings::recommend_for_hosts(
         app,
         (engine, version, plan.as_ref()),
         hosts,
-        requests::clusters::settings::Nodes::New,
+        settings::Nodes::New,
     )
     .await?;
     all.retain(|r| !new.settings.keys().any(|name| name.eq_ignore_ascii_case(&r.name)));

@@ -5,7 +5,7 @@
 use crate::{
     App,
     requests::{
-        backups::pitr::{self, PitrRequest},
+        backups::pitr,
         clusters::maintenance_window::{self, DEFAULT_WINDOW},
     },
     services::{backups::cluster_storages, storages},
@@ -64,10 +64,13 @@ pub(crate) async fn restored_access(
 }
 
 /// The request for point-in-time recovery of a cluster whose user has not chosen.
-pub(crate) async fn default_pitr(app: &App, cluster: &Cluster) -> Result<PitrRequest> {
+pub(crate) async fn default_pitr(app: &App, cluster: &Cluster) -> Result<dto::SetPointInTime> {
     let is_possible = !cluster.is_multi_primary()
         && app.engine_supports(&cluster.engine, "point_in_time").await?;
-    Ok(PitrRequest { on: is_possible && app.options.protects_by_default, ..PitrRequest::default() })
+    Ok(dto::SetPointInTime {
+        on: is_possible && app.options.protects_by_default,
+        ..Default::default()
+    })
 }
 
 /// The window of a new cluster. What `chosen` leaves out gets the default.

@@ -4,6 +4,11 @@ use crate::{
     Actor, App,
     ops::{clusters::configure, submit},
     plan,
+    requests::{
+        call::{Call, Plan, Preview, Reply},
+        clusters::lookup::cluster_etag,
+        text_fields::text_list,
+    },
     services::{
         self,
         clusters::{require_running, require_unchanged, topology, unlogged},
@@ -11,10 +16,11 @@ use crate::{
         monitoring::probe,
     },
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
     ActionKind, Error, HostId, Message, OperationId, Result,
     cluster::{Cluster, DesiredState},
-    engine::{Parameter, ParameterCatalogue, PendingSetting, RecommendedSetting},
+    engine::{ParameterCatalogue, PendingSetting, RecommendedSetting},
     size_plan::SizePlan,
 };
 use mainstay_operations::Operation;
@@ -24,30 +30,11 @@ use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
 type Settings = BTreeMap<String, String>;
 
-/// The requested changes.
-#[derive(Debug, Clone, Default)]
-pub struct SettingsChange {
-    /// `None` resets the setting to its default.
-    pub settings: BTreeMap<String, Option<String>>,
-    /// Whether all other settings get the values recommended for the machine.
-    pub recommended: bool,
-}
-
-/// The settings of a cluster with their state.
-#[derive(Debug, Clone)]
-pub struct SettingsView {
-    pub parameters: Vec<Parameter>,
-    /// Whether the application can have parameters of its own.
-    pub accepts_custom: bool,
-    /// The primary's current values; empty if it does not respond.
-    pub in_force: Settings,
-    pub waiting: Vec<PendingSetting>,
-    /// Recommendations that differ from the current values.
-    pub recommended: Vec<RecommendedSetting>,
-}
-
-/// Reads the settings. It probes a running cluster first, so that the pending settings are current.
-pub async fn view(app: &App, cluster: &Cluster) -> Result<SettingsView> {
+/// Probes a running cluster first, so that the pending settings are current. `in_force` is empty if
+/// the primary does not respond.
+pub async fn show_settings(call: Call, id: String) -> Result<Reply> {
+    let app = &call.app;
+    let cluster = &call.cluster(&id).await?;
     let ParameterCatalogue { parameters, accepts_custom, .. } =
         engines::parameters(app, (&cluster.engine, &cluster.version), &cluster.settings).await?;
     let mut in_force = Settings::new();
@@ -66,7 +53,84 @@ pub async fn view(app: &App, cluster: &Cluster) -> Result<SettingsView> {
     let mut recommended = recommend_for_cluster(app, cluster).await?;
     recommended.retain(|r| cluster.settings.get(&r.name) != Some(&r.value));
     let waiting = pending_restart(app, cluster);
-    Ok(SettingsView { parameters, accepts_custom, in_force, waiting, recommended })
+    let (warnings, warning_messages) = text_list(notes(cluster, &waiting));
+    let mut settings = cluster.settings.clone();
+    // An application's own values may be secrets, so they need the role that credentials need.
+    if !call.may_see_data() {
+        for parameter in parameters.iter().filter(|parameter| parameter.custom) {
+            settings.insert(parameter.name.clone(), "(hidden)".into());
+        }
+    }
+    let shown = dto::Settings {
+        settings,
+        accepts_custom,
+        parameters,
+        in_force,
+        warnings,
+        warning_messages,
+        waiting,
+        recommended,
+        reasons: cluster.setup.reasons.clone(),
+    };
+    Reply::tagged(cluster_etag(cluster), shown)
+}
+
+pub async fn patch_settings(call: Call, id: String, request: dto::PatchSettings) -> Result<Plan> {
+    let app = &call.app;
+    let cluster = call.unchanged_cluster(&id).await?;
+    let state = plan_change(app, &cluster, &request).await?;
+    // A setting without a value is reset to its default.
+    let new_values: Settings = request
+        .settings
+        .iter()
+        .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
+        .collect();
+    let unit_warnings =
+        assumed_units(app, (&cluster.engine, &cluster.version), &new_values).await?;
+    // There is one warning for each primary on which the new settings have unwanted effects.
+    let warnings = data_warnings(app, &state).await;
+    let mut preview = call.preview(preview_change(app, &cluster, &request, &state)).await?;
+    if !warnings.is_empty() {
+        preview = preview.number("primaries_without_room", Some(warnings.len() as u64));
+    }
+    let effect = async move { submit_change(&call.app, &call.actor, &cluster, &state).await };
+    Ok(Plan::start(preview, effect).warn_in_header(unit_warnings).warn(warnings))
+}
+
+async fn preview_change(
+    app: &App,
+    cluster: &Cluster,
+    request: &dto::PatchSettings,
+    planned: &configure::State,
+) -> Result<Preview> {
+    let mut names: Vec<&str> = request.settings.keys().map(String::as_str).collect();
+    names.extend(request.recommended.then_some("the values recommended for this machine"));
+    let mut summary = format!("in cluster {}, {} will be changed", cluster.name, names.join(", "));
+    let release = (cluster.engine.as_str(), cluster.version.as_str());
+    let parameters = engines::parameters(app, release, &planned.settings).await?.parameters;
+    let waiting = plan::clusters::settings::needing_restart(
+        &parameters,
+        &cluster.settings,
+        &planned.settings,
+    )
+    .join(", ");
+    let restart = ActionKind::RestartCluster.on(&cluster.name).without_names();
+    if !waiting.is_empty() {
+        summary = format!("{summary}; the change of {waiting} takes effect after {restart}");
+    }
+    let summary = Message::quoting(summary, &[restart]);
+    Ok(Preview::of::<configure::Configure>(summary).locking(cluster.id.as_str()))
+}
+
+/// Changes settings. Those with `None` go back to their default.
+pub async fn configure(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    settings: BTreeMap<String, Option<String>>,
+) -> Result<OperationId> {
+    let request = dto::PatchSettings { settings, recommended: false };
+    submit_change(app, by, cluster, &plan_change(app, cluster, &request).await?).await
 }
 
 /// Settings that wait for a restart, by the last probe of the primary.
@@ -171,23 +235,12 @@ pub async fn assumed_units(
     Ok(plan::clusters::settings::assumed_units(&parameters, settings))
 }
 
-/// The parameters whose planned change takes effect only after a restart.
-pub async fn needing_restart(
-    app: &App,
-    cluster: &Cluster,
-    planned: &configure::State,
-) -> Result<Vec<String>> {
-    let release = (cluster.engine.as_str(), cluster.version.as_str());
-    let parameters = engines::parameters(app, release, &planned.settings).await?.parameters;
-    Ok(plan::clusters::settings::needing_restart(&parameters, &cluster.settings, &planned.settings))
-}
-
 /// Validates the change, and returns the state of the operation that applies it, with all settings
 /// after the change. A setting that the request names takes precedence over its recommendation.
-pub async fn plan_change(
+async fn plan_change(
     app: &App,
     cluster: &Cluster,
-    change: &SettingsChange,
+    change: &dto::PatchSettings,
 ) -> Result<configure::State> {
     require_running(cluster)?;
     let catalogue =
@@ -236,7 +289,7 @@ pub async fn plan_change(
 
 /// Returns warnings about the effect of the planned settings on the data. It does not fail, as
 /// settings can also be changed while the primary does not answer.
-pub async fn data_warnings(app: &App, planned: &configure::State) -> Vec<String> {
+async fn data_warnings(app: &App, planned: &configure::State) -> Vec<String> {
     let check_call =
         services::clusters::settings::data_warnings(app, &planned.cluster, &planned.settings);
     let timed_out = |_| Err(Error::timed_out("the primary does not answer"));
@@ -249,15 +302,14 @@ pub async fn data_warnings(app: &App, planned: &configure::State) -> Vec<String>
 
 /// Starts the operation that applies the change. Fails if the cluster was changed since it was
 /// read.
-pub async fn change(
+async fn submit_change(
     app: &App,
     by: &Actor,
     cluster: &Cluster,
-    change: &SettingsChange,
+    state: &configure::State,
 ) -> Result<OperationId> {
-    let state = plan_change(app, cluster, change).await?;
     let submission = submit::submission::<configure::Configure>(
-        &state,
+        state,
         Some(submit::subject(cluster)),
         configure::Configure::LOCK,
         &by.name,

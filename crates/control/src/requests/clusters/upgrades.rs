@@ -9,11 +9,9 @@ use crate::{
     Actor, App,
     app::require_confirmation,
     ops::clusters::upgrade::{major, minor, rehearse, release_of, undo},
-    plan::backups::schedule,
     requests::{
-        backups::schedules,
         call::{Call, Plan, Preview},
-        clusters::minor_upgrades,
+        clusters::{maintenance_window::read_window, minor_upgrades},
         submit::{guard_stop, submit, submit_and_redirect, submit_with_lock},
     },
     services::{
@@ -29,8 +27,8 @@ use mainstay_model::{
     backup::Backup,
     build::{VersionRequirement, is_pinned, plain_version},
     cluster::{Cluster, PreviousVersion, VersionConfig},
-    schedule::RecurringWindow,
     text::pluralize,
+    timing::RecurringWindow,
 };
 use mainstay_operations::{ExecutionStatus, LockMode, Operation, OperationFilter};
 use mainstay_store as store;
@@ -75,13 +73,6 @@ pub async fn upgrade_cluster(call: Call, id: String, request: dto::UpgradeCluste
         let rehearses_first = true;
         upgrade(&call.app, &call.actor, &cluster, planned, rehearses_first).await
     }))
-}
-
-/// Parses a maintenance window. Without a time zone, that of the default backup schedule applies.
-pub fn read_window(window: &str, time_zone: Option<&str>) -> Result<RecurringWindow> {
-    let zone = time_zone.map_or_else(|| schedules::default_timing().time_zone, Into::into);
-    schedule::find_time_zone(&zone)?;
-    RecurringWindow::parse(window, &zone)
 }
 
 fn preview_upgrade(
