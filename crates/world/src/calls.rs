@@ -3,9 +3,12 @@
 use crate::{project, test_actor};
 use mainstay_control::{
     App,
-    requests::call::{Call, Content, Plan},
+    requests::{
+        call::{Call, Content, Plan},
+        nodes::addition,
+    },
 };
-use mainstay_model::{Error, OperationId, Result};
+use mainstay_model::{Error, OperationId, Result, cluster::Cluster};
 
 /// A call by [`test_actor`] in the default project.
 pub async fn call(app: &App) -> Result<Call> {
@@ -26,4 +29,9 @@ pub async fn start(plan: impl Future<Output = Result<Plan>>) -> Result<Operation
         Content::Operation(id, _) => Ok(id),
         Content::Json(_) => Err(Error::internal("the plan has started no operation")),
     }
+}
+
+/// Starts adding a node that is like the others.
+pub async fn add_node(app: &App, cluster: &Cluster) -> Result<OperationId> {
+    start(addition::add_node(call(app).await?, cluster.id.to_string(), Default::default())).await
 }

@@ -12,7 +12,7 @@ pub mod hosts;
 mod invariants;
 mod snapshot;
 
-pub use calls::{call, start};
+pub use calls::{add_node, call, start};
 pub use clients::{Ack, Clients};
 pub use cloud::FakeCloud;
 

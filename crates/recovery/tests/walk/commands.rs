@@ -20,11 +20,7 @@ use mainstay_control::{
     tasks::backups::self_backup,
 };
 use mainstay_drivers::storage::StorageLocation;
-use mainstay_model::{
-    OperationId, ProjectId, Result,
-    cluster::Cluster,
-    db_user::{DbAccess, DbUser},
-};
+use mainstay_model::{OperationId, ProjectId, Result, cluster::Cluster};
 use mainstay_store::{self as store, storages::StorageRow};
 use mainstay_testkit::machine_loss::{Change, Target};
 use mainstay_world::{ControlPlane, cluster_request, project, test_actor};
@@ -87,10 +83,12 @@ pub async fn submit(
         }
         Change::RotatePassword => clusters::rotate_credentials(app, by, &cluster?).await?,
         Change::CreateUser { name } => {
-            let cluster = cluster?;
-            let user = DbUser::new(name.clone(), DbAccess::ReadOnly, app.now());
-            let state = db_users::plan_create(app, &cluster, user).await?;
-            db_users::set(app, by, &cluster, &state, None).await?
+            let request = serde_json::json!({ "name": name, "access": "read_only" });
+            let request =
+                serde_json::from_value(request).map_err(mainstay_model::Error::internal)?;
+            let id = cluster?.id.to_string();
+            let call = mainstay_world::call(app).await?;
+            mainstay_world::start(db_users::create_db_user(call, id, request)).await?
         }
         Change::BackUpGroup { other } => {
             let members = [name.clone(), other.clone()];

@@ -12,7 +12,7 @@ use mainstay_control::{
 };
 use mainstay_model::{ErrorKind, OperationId, Result, cluster::Cluster};
 use mainstay_operations::{ExecutionStatus, OperationFilter};
-use mainstay_world::{World, await_end, cluster, test_actor};
+use mainstay_world::{World, add_node, await_end, cluster, test_actor};
 
 const VERBS: [&str; 14] = [
     "pitr off",
@@ -67,7 +67,7 @@ async fn submit_verb(app: &App, verb: &str, shop: &Cluster) -> Result<OperationI
         }
         "promote" => nodes::promote(app, &by, shop, "shop-2", false, Some("shop-2")).await,
         "reboot" => nodes::reboot(app, &by, shop, "shop-1").await,
-        "add node" => Ok(nodes::add(app, &by, shop).await?.1),
+        "add node" => add_node(app, shop).await,
         "resync" => nodes::resync(app, &by, shop, &[], Some("shop")).await,
         "restart" => clusters::restart(app, &by, shop).await,
         "stop" => clusters::stop(app, &by, shop).await,

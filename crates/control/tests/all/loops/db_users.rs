@@ -2,22 +2,19 @@
 
 use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     ops::clusters::{
         set_database::SetDatabase,
         set_db_user::{Change, SetDbUser},
     },
-    requests::clusters::db_users,
+    requests::clusters::{databases, db_users},
     tasks::clusters::keep_running,
 };
-use mainstay_model::{
-    Error, OperationId, Result,
-    backup::BackupKind,
-    db_user::{DbAccess, DbUser},
-};
+use mainstay_model::{Error, OperationId, Result, backup::BackupKind, db_user::DbAccess};
 use mainstay_operations::{ExecutionStatus, Operation};
-use mainstay_world::{ControlPlane, World, await_end, cluster, test_actor, topology};
+use mainstay_world::{ControlPlane, World, await_end, call, cluster, start, topology};
 
 const NAME: &str = "reports";
 
@@ -25,18 +22,29 @@ const NAME: &str = "reports";
 pub struct User(pub Shop, pub Change);
 
 async fn set_user(app: &App, change: Change) -> Result<OperationId> {
-    let shop = cluster(app, "shop").await?;
-    let user = DbUser::new(NAME.into(), DbAccess::ReadOnly, shop.created_at);
-    let state = match change {
-        Change::Create => db_users::plan_create(app, &shop, user).await?,
-        Change::Set => {
-            db_users::plan_set(app, &shop, NAME, |user| DbUser { access: DbAccess::Owner, ..user })
-                .await?
-                .0
+    let call = call(app).await?;
+    let id = "shop".to_string();
+    let name = NAME.to_string();
+    match change {
+        Change::Create => {
+            let request = serde_json::json!({ "name": name, "access": dto::AccessLevel::ReadOnly });
+            let request = serde_json::from_value(request).map_err(Error::internal)?;
+            start(db_users::create_db_user(call, id, request)).await
         }
-        _ => db_users::plan_change(app, &shop, NAME, change).await?.0,
-    };
-    db_users::set(app, &test_actor(), &shop, &state, Some(NAME)).await
+        Change::Set => {
+            let access = Some(dto::AccessLevel::Owner);
+            let request = dto::PatchDbUser { access, ..Default::default() };
+            start(db_users::set_db_user(call, id, name, request)).await
+        }
+        Change::Rotate => start(db_users::rotate_db_user(call, id, name, None)).await,
+        Change::EndOverlap => start(db_users::end_db_user_overlap(call, id, name)).await,
+        Change::Disable => start(db_users::disable_db_user(call, id, name)).await,
+        Change::Enable => start(db_users::enable_db_user(call, id, name)).await,
+        Change::Delete => {
+            let request = dto::Confirm { confirm: Some(NAME.into()) };
+            start(db_users::delete_db_user(call, id, name, request)).await
+        }
+    }
 }
 
 #[async_trait(?Send)]
@@ -123,13 +131,13 @@ async fn the_stored_password_works_on_every_node_after_an_abandoned_change() {
 pub struct Database(pub Shop, pub bool);
 
 async fn set_database(app: &App, wanted: bool) -> Result<OperationId> {
-    let shop = cluster(app, "shop").await?;
-    match wanted {
-        true => db_users::create_database(app, &test_actor(), &shop, NAME).await,
-        false => {
-            db_users::delete_database(app, &test_actor(), &shop, NAME, false, Some(NAME)).await
-        }
+    let call = call(app).await?;
+    if wanted {
+        let request = dto::CreateDatabase { name: NAME.into() };
+        return start(databases::create_database(call, "shop".into(), request)).await;
     }
+    let request = dto::DeleteDatabase { confirm: Some(NAME.into()), skip_backup: false };
+    start(databases::delete_database(call, "shop".into(), NAME.into(), request)).await
 }
 
 #[async_trait(?Send)]
@@ -152,8 +160,9 @@ impl Scenario for Database {
         Some(BackupKind::PreRestore)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
-        let is_there = db_users::list_databases(app, &cluster(app, "shop").await?)
+        let is_there = databases::list_databases(call(app).await?, "shop".into())
             .await?
+            .items
             .iter()
             .any(|database| database.name == NAME);
         let is_backed_up = world

@@ -21,6 +21,7 @@ use mainstay_control::{
             add_node::{self, AddNode},
             remove_node::RemoveNode,
         },
+        submit,
     },
     plan,
     requests::{
@@ -170,13 +171,12 @@ impl Scenario for Rented {
                     size: None,
                     shard: None,
                 };
-                nodes::add_on_machine(
-                    app,
-                    &by,
-                    &shop,
-                    &on_machines::State { hosts, nodes: vec![], is_placed: false, then },
-                )
-                .await
+                let state = on_machines::State { hosts, nodes: vec![], is_placed: false, then };
+                let subject = Some(submit::subject(&shop));
+                let lock = OnMachines::<AddNode>::LOCK;
+                let submission =
+                    submit::submission::<OnMachines<AddNode>>(&state, subject, lock, &by.name)?;
+                app.runner.submit(submission).await
             }
         }
     }

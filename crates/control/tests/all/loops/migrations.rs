@@ -2,17 +2,14 @@
 
 use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     ops::clusters::migrate::Migrate,
-    requests::clusters::{
-        db_users,
-        migrations::{self, MigrationRequest, NewSource},
-    },
+    requests::{call::Call, clusters::migrations},
 };
-use mainstay_drivers::migration::MigrationOptions;
 use mainstay_model::{
-    Error, ErrorCode, OperationId, Result, Secret,
+    Error, ErrorCode, OperationId, Result,
     backup::BackupKind,
     migration::{MigrationMethod, SourceTls, describe_blockers},
 };
@@ -20,7 +17,7 @@ use mainstay_operations::{ExecutionStatus, Operation};
 use mainstay_testkit::fake_engine::migration::{
     LOCKED, LOGINS, MOVED, OBSTACLE, QUEUE, READ_ONLY, database_file,
 };
-use mainstay_world::{ControlPlane, World, await_end, cluster, project, test_actor};
+use mainstay_world::{ControlPlane, World, await_end, call, cluster, test_actor, topology};
 use std::path::{Path, PathBuf};
 
 /// From a running source.
@@ -34,27 +31,41 @@ fn place(app: &App) -> PathBuf {
     app.options.default_storage.with_file_name("elsewhere")
 }
 
-fn request(source: &Path, method: MigrationMethod) -> MigrationRequest {
-    let source = NewSource {
+fn request(source: &Path, method: MigrationMethod) -> dto::MigrationRequest {
+    let source = dto::MigrationSource {
         host: "127.0.0.1".into(),
         port: Some(5432),
         database: source.to_string_lossy().into_owned(),
         user: "app".into(),
-        password: Secret::new("of the source"),
+        password: "of the source".into(),
         tls: Some(SourceTls::Off),
         ca: None,
-        max_retained: None,
+        max_retained_bytes: None,
         scheme: None,
         options: Default::default(),
     };
-    MigrationRequest {
+    dto::MigrationRequest {
         cluster: "shop".into(),
         source: Some(source),
-        trusts_source: false,
+        trust_source: false,
         method: Some(method),
-        cuts_over: true,
-        options: MigrationOptions::default(),
+        cut_over: true,
+        with_roles: false,
+        into: None,
     }
+}
+
+async fn check(app: &App, request: &dto::MigrationRequest) -> Result<dto::MigrationPlan> {
+    migrations::check_migration(call(app).await?, request.clone()).await
+}
+
+async fn start(app: &App, request: dto::MigrationRequest, hash: String) -> Result<OperationId> {
+    let confirmed = Call { if_match: Some(vec![hash]), ..call(app).await? };
+    mainstay_world::start(migrations::start_migration(confirmed, request)).await
+}
+
+async fn cut_over(app: &App) -> Result<OperationId> {
+    mainstay_world::start(migrations::cut_over_migration(call(app).await?, "shop".into())).await
 }
 
 async fn migrated_rows(world: &World, app: &App) -> Result<String> {
@@ -77,10 +88,9 @@ impl Scenario for Migration {
     }
 
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        let project = project(app).await?.id;
         let request = request(&place(app), self.1);
-        let hash = migrations::check(app, &project, &request).await?.hash;
-        Ok(migrations::start(app, &test_actor(), &project, &request, &hash).await?.1)
+        let hash = check(app, &request).await?.hash;
+        start(app, request, hash).await
     }
 
     fn kept_backup_kind(&self) -> Option<BackupKind> {
@@ -166,11 +176,13 @@ impl Scenario for FurtherDatabase {
     }
 
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        let project = project(app).await?.id;
-        let options = MigrationOptions { with_roles: true, database: Some("crm".into()) };
-        let request = MigrationRequest { options, ..request(&place(app), MigrationMethod::Once) };
-        let hash = migrations::check(app, &project, &request).await?.hash;
-        Ok(migrations::start(app, &test_actor(), &project, &request, &hash).await?.1)
+        let request = dto::MigrationRequest {
+            with_roles: true,
+            into: Some("crm".into()),
+            ..request(&place(app), MigrationMethod::Once)
+        };
+        let hash = check(app, &request).await?.hash;
+        start(app, request, hash).await
     }
 
     fn kept_backup_kind(&self) -> Option<BackupKind> {
@@ -180,8 +192,9 @@ impl Scenario for FurtherDatabase {
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let data = primary_data(world, app).await?;
         let rows = std::fs::read_to_string(database_file(&data, "crm")).ok();
-        let users = db_users::list(app, &cluster(app, "shop").await?).await?;
-        let users = Vec::from_iter(users.iter().map(|u| (u.name.as_str(), u.keeps_grants)));
+        let accounts = topology(app, "shop").await?.accounts.users;
+        let users =
+            Vec::from_iter(accounts.iter().map(|a| (a.user.name.as_str(), a.user.keeps_grants)));
         let can_log_in =
             mainstay_testkit::fake_engine::read_db(&data)?.accounts.contains_key("web");
         let is_right = match succeeded {
@@ -206,16 +219,15 @@ async fn refused_definitions_stop_a_migration_before_it_touches_the_source() {
     let app = &control.app;
     let scenario = Migration(Shop { engine: "ledger", replicas: 0 }, MigrationMethod::Once);
     scenario.prepare(&world, &control).await.unwrap();
-    let project = project(app).await.unwrap().id;
     let request = request(&place(app), scenario.1);
     world.fakes.faults.fail("engine.bootstrap", 1, Error::failed("oom".into(), "no memory"));
-    let untried = migrations::check(app, &project, &request).await.unwrap().survey.checks;
+    let untried = check(app, &request).await.unwrap().checks;
     assert!(untried.last().unwrap().detail.contains("were not tried"), "{untried:?}");
-    let hash = migrations::check(app, &project, &request).await.unwrap().hash;
+    let hash = check(app, &request).await.unwrap().hash;
     std::fs::write(place(app).join(OBSTACLE), "").unwrap();
-    let checks = migrations::check(app, &project, &request).await.unwrap().survey.checks;
+    let checks = check(app, &request).await.unwrap().checks;
     assert_eq!(describe_blockers(&checks).as_deref(), Some("one is refused (drop it)"));
-    let (_, id) = migrations::start(app, &test_actor(), &project, &request, &hash).await.unwrap();
+    let id = start(app, request, hash).await.unwrap();
     let failed = await_end(&app.runner, &id).await.unwrap();
     assert_eq!(failed.status, ExecutionStatus::Failed);
     assert!(failed.sentence.contains("one is refused"), "{}", failed.sentence);
@@ -232,16 +244,14 @@ async fn a_migration_relies_on_a_trial_only_if_it_has_just_passed_for_its_source
         let app = &control.app;
         let scenario = Migration(Shop { engine: "ledger", replicas: 0 }, MigrationMethod::Once);
         scenario.prepare(&world, &control).await.unwrap();
-        let project = project(app).await.unwrap().id;
         let wanted = request(&place(app), scenario.1);
-        let hash = migrations::check(app, &project, &wanted).await.unwrap().hash;
+        let hash = check(app, &wanted).await.unwrap().hash;
         if !is_same_source {
             let mut other = request(&place(app), scenario.1);
             other.source.as_mut().unwrap().user = "other".into();
-            migrations::check(app, &project, &other).await.unwrap();
+            check(app, &other).await.unwrap();
         }
-        let (_, id) =
-            migrations::start(app, &test_actor(), &project, &wanted, &hash).await.unwrap();
+        let id = start(app, wanted, hash).await.unwrap();
         let done = await_end(&app.runner, &id).await.unwrap();
         assert_eq!(done.status, ExecutionStatus::Succeeded, "{}", done.sentence);
         let trial = done.steps.iter().find(|step| step.name == "try_definitions").unwrap();
@@ -320,11 +330,9 @@ async fn a_cutover_that_fails_says_why_and_does_not_come_later() {
     let app = &control.app;
     let scenario = Migration(Shop { engine: "ledger", replicas: 0 }, MigrationMethod::Live);
     scenario.prepare(&world, &control).await.unwrap();
-    let project = project(app).await.unwrap().id;
-    let request = MigrationRequest { cuts_over: false, ..request(&place(app), scenario.1) };
-    let hash = migrations::check(app, &project, &request).await.unwrap().hash;
-    let (shop, id) =
-        migrations::start(app, &test_actor(), &project, &request, &hash).await.unwrap();
+    let request = dto::MigrationRequest { cut_over: false, ..request(&place(app), scenario.1) };
+    let hash = check(app, &request).await.unwrap().hash;
+    let id = start(app, request, hash).await.unwrap();
     let says = async |words: &str| {
         for _ in 0..3000 {
             let sentence = app.runner.get(&id).await.unwrap().sentence;
@@ -341,14 +349,14 @@ async fn a_cutover_that_fails_says_why_and_does_not_come_later() {
         1,
         Error::failed(ErrorCode::SourceRefused, "somebody is in the way"),
     );
-    migrations::cut_over(app, &shop).await.unwrap();
+    cut_over(app).await.unwrap();
     let sentence = says("somebody is in the way; now the cluster follows").await;
     let facts = app.runner.get(&id).await.unwrap().facts;
     assert!(facts["failed_at"].is_string(), "{facts}");
     assert!(facts["is_offered"] == true, "{facts}");
     assert!(sentence.starts_with("the cutover at "), "{facts}");
     assert!(!place(app).join(READ_ONLY).exists(), "{sentence}");
-    migrations::cut_over(app, &shop).await.unwrap();
+    cut_over(app).await.unwrap();
     assert_eq!(await_end(&app.runner, &id).await.unwrap().status, ExecutionStatus::Succeeded);
     control.close().await;
 }

@@ -20,7 +20,7 @@ use mainstay_control::{
 use mainstay_drivers::rewind::UNVERIFIED_FILE;
 use mainstay_model::{NodeId, OperationId, Result, backup::BackupKind};
 use mainstay_operations::{LockMode, Operation};
-use mainstay_world::{Ack, ControlPlane, World, cluster, test_actor, topology};
+use mainstay_world::{Ack, ControlPlane, World, add_node, cluster, test_actor, topology};
 
 #[derive(Clone)]
 pub struct Add(pub Shop);
@@ -34,7 +34,7 @@ impl Scenario for Add {
         self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        Ok(nodes::add(app, &test_actor(), &cluster(app, "shop").await?).await?.1)
+        add_node(app, &cluster(app, "shop").await?).await
     }
 }
 

@@ -28,7 +28,8 @@ use mainstay_model::{
 };
 use mainstay_testkit::fake_engine::voters::VOTES;
 use mainstay_world::{
-    ControlPlane, Saved, World, await_end, cluster, cluster_request, project, test_actor, topology,
+    ControlPlane, Saved, World, add_node, await_end, cluster, cluster_request, project, test_actor,
+    topology,
 };
 use operator::Operator;
 use std::{sync::Arc, time::Duration};
@@ -238,7 +239,7 @@ async fn request(
         1 => clusters::rotate_credentials(app, by, shop).await,
         2 => nodes::promote(app, by, shop, "shop-2", false, Some("shop-2")).await,
         RESYNC => nodes::resync(app, by, shop, &["shop-2".into()], Some("shop")).await,
-        4 => nodes::add(app, by, shop).await.map(|(_, id)| id),
+        4 => add_node(app, shop).await,
         REMOVE => nodes::remove(app, by, shop, "shop-2", Some("shop-2")).await,
         6 => requests::backups::create(app, by, shop, NewBackup::default()).await.map(|(_, id)| id),
         7 | 8 => restore(app, shop, backup, choice == 8).await,

@@ -27,7 +27,8 @@ use mainstay_operations::{
 };
 use mainstay_store::{Paging, restores::RestoreFilter};
 use mainstay_world::{
-    Ack, ControlPlane, World, cluster_request, fast_retries, project, test_actor, topology,
+    Ack, ControlPlane, World, add_node, cluster_request, fast_retries, project, test_actor,
+    topology,
 };
 use std::{
     collections::BTreeMap,
@@ -299,7 +300,7 @@ impl Soak {
                 )
                 .await
             }
-            "add_node" => Ok(nodes::add(app, &by, cluster).await?.1),
+            "add_node" => add_node(app, cluster).await,
             "remove_node" => nodes::remove(app, &by, cluster, &node, Some(&node)).await,
             "promote" => nodes::promote(app, &by, cluster, &node, false, Some(&node)).await,
             "reboot" => nodes::reboot(app, &by, cluster, &node).await,
