@@ -83,7 +83,7 @@ pub async fn submit(
         }
         Change::RotatePassword => clusters::rotate_credentials(app, by, &cluster?).await?,
         Change::CreateUser { name } => {
-            let request = serde_json::json!({ "name": name, "access": "read_only" });
+            let request = serde_json::json!({ "name": name, "access": "read-only" });
             let request =
                 serde_json::from_value(request).map_err(mainstay_model::Error::internal)?;
             let id = cluster?.id.to_string();

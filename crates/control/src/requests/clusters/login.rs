@@ -27,11 +27,13 @@ use mainstay_rpc::verbs::EngineProperties;
 use mainstay_store as store;
 
 /// Returns the names of the cluster's own user and of its database, which are not secret.
-pub async fn login_names(app: &App, cluster: &Cluster) -> Result<(String, Option<String>)> {
-    crate::services::clusters::require_managed(cluster)?;
+pub async fn show_login(call: Call, id: String) -> Result<dto::ClusterLogin> {
+    let app = &call.app;
+    let cluster = call.cluster(&id).await?;
+    crate::services::clusters::require_managed(&cluster)?;
     let mut conn = app.store.read().await?;
     let accounts = store::accounts::get(&mut conn, app.store.sealer(), &cluster.id).await?;
-    Ok((accounts.user.user, accounts.user.database))
+    Ok(dto::ClusterLogin { user: accounts.user.user, database: accounts.user.database })
 }
 
 pub async fn show_credentials(call: Call, id: String) -> Result<dto::Credentials> {
@@ -40,6 +42,15 @@ pub async fn show_credentials(call: Call, id: String) -> Result<dto::Credentials
         copy_tokens::check_masked(&cluster)?;
     }
     credentials_of(&call.app, &cluster, None).await
+}
+
+pub async fn show_db_user_credentials(
+    call: Call,
+    id: String,
+    name: String,
+) -> Result<dto::Credentials> {
+    let cluster = call.cluster(&id).await?;
+    credentials_of(&call.app, &cluster, Some(&name)).await
 }
 
 pub async fn rotate_credentials(call: Call, id: String) -> Result<Plan> {
