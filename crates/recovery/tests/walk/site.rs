@@ -25,7 +25,7 @@ use mainstay_testkit::machine_loss::{
     Administration, Attempt, Change, Content, Failure, Installation, Login, Report, SECOND_PROJECT,
     Status, Target,
 };
-use mainstay_world::{project, test_actor};
+use mainstay_world::{call, project, start, test_actor};
 use std::sync::{Arc, atomic::Ordering};
 use tokio::runtime::Runtime;
 
@@ -141,11 +141,21 @@ impl Installation for FakeSite {
                     commands::add_bucket(app, &self.buckets, &project.id).await.map(|_| None)
                 }
                 Administration::RotateKitKey => {
-                    control_plane_kit::rotate_key(app, by).await.map(Some)
+                    let reply =
+                        control_plane_kit::rotate_control_plane_key(call(app).await?).await?;
+                    let requests::call::Content::Operation(id, _) = reply.content else {
+                        panic!("no operation")
+                    };
+                    Ok(Some(id))
                 }
                 Administration::Rekey => {
                     let bucket = commands::bucket(app).await?;
-                    requests::storages::rekey(app, by, &bucket).await.map(Some)
+                    start(requests::storages::rekey::rekey_storage(
+                        call(app).await?,
+                        bucket.id.to_string(),
+                    ))
+                    .await
+                    .map(Some)
                 }
                 Administration::MoveBucket => {
                     commands::move_bucket(self.machine().control(), &self.buckets)

@@ -9,7 +9,7 @@ use mainstay_control::requests::{
     restores::{self, RestoreRequest, recycle_bin},
 };
 use mainstay_model::cluster::Cluster;
-use mainstay_world::{ControlPlane, World, cluster, test_actor};
+use mainstay_world::{ControlPlane, World, call, cluster, start, test_actor};
 use std::sync::{Arc, atomic::Ordering};
 
 const HOUR: i64 = 3600;
@@ -157,11 +157,9 @@ async fn what_is_restored_from_a_copy_does_not_expire() {
     s.after(2).await;
     assert_eq!(s.after(2).await, ["shop", "restored"]);
 
-    let deleted = recycle_bin::resolve(app, project, "first").await.unwrap();
-    s.control
-        .await_success(&recycle_bin::undelete(app, &test_actor(), &deleted, None).await.unwrap().1)
-        .await
-        .unwrap();
+    let call = call(app).await.unwrap();
+    let undelete = recycle_bin::undelete_cluster(call, "first".into(), Default::default());
+    s.control.await_success(&start(undelete).await.unwrap()).await.unwrap();
     assert_eq!(s.after(2).await, ["shop", "first", "restored"]);
     s.control.close().await;
 }

@@ -6,30 +6,28 @@ use crate::loops::{
 };
 use async_trait::async_trait;
 use futures::TryStreamExt;
+use mainstay_api_types::{ExtractRequest, MissingRowsRequest};
 use mainstay_control::{
     App,
     ops::restores::{extract, missing_rows::AddMissingRows, open_backup},
+    requests::call::{Call, Query},
     requests::restores::{
         RestoreRequest,
-        extract::{ExtractRequest, plan, run},
-        missing_rows::{self, MissingRowsRequest},
-        open::{find_opened, open},
+        extract::extract_table,
+        missing_rows::add_missing_rows,
+        open::{self, find_opened},
     },
 };
 use mainstay_model::{OperationId, Result, backup_contents::ExportFormat};
 use mainstay_operations::{ExecutionStatus, Operation, OperationFilter};
-use mainstay_world::{ControlPlane, World, await_end, project, test_actor, topology};
+use mainstay_world::{ControlPlane, World, await_end, call, project, start, test_actor, topology};
 
 const COPY: &str = "copy-of-a";
 
 fn request(backup: &str, name: &str) -> ExtractRequest {
-    let source = RestoreRequest {
-        backup: Some(backup.into()),
-        to: Some("shop".into()),
-        ..RestoreRequest::default()
-    };
     ExtractRequest {
-        source,
+        backup: Some(backup.into()),
+        to: "shop".into(),
         name: Some(name.into()),
         rename: Some(COPY.into()),
         ..ExtractRequest::default()
@@ -49,7 +47,7 @@ impl Scenario for Extract {
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let request = request(oldest(app).await?.id.as_str(), "a");
-        Ok(run(app, &test_actor(), &project(app).await?.id, &request).await?.1)
+        start(extract_table(call(app).await?, request)).await
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = topology(app, "shop").await?;
@@ -72,12 +70,8 @@ impl Scenario for Extract {
 #[derive(Clone)]
 pub struct MissingRows(pub Shop);
 
-fn rows_request(source: RestoreRequest) -> MissingRowsRequest {
-    MissingRowsRequest {
-        source: RestoreRequest { to: Some("other".into()), ..source },
-        tables: vec!["a".into()],
-        ..MissingRowsRequest::default()
-    }
+fn rows_request() -> MissingRowsRequest {
+    MissingRowsRequest { to: "other".into(), tables: vec!["a".into()], ..Default::default() }
 }
 
 async fn count_in_other(world: &World, app: &App) -> Result<usize> {
@@ -95,8 +89,9 @@ impl Scenario for MissingRows {
         control.deploy("other", self.0.engine, 0).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        let request = rows_request(backup(oldest(app).await?.id.as_str()));
-        Ok(missing_rows::run(app, &test_actor(), &project(app).await?.id, &request).await?.1)
+        let backup = Some(oldest(app).await?.id.to_string());
+        let request = MissingRowsRequest { backup, ..rows_request() };
+        start(add_missing_rows(call(app).await?, request)).await
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let count = count_in_other(world, app).await?;
@@ -122,8 +117,11 @@ async fn rows_come_from_an_opened_backup_also_after_it_was_closed() {
     MissingRows(Shop { engine: "memo", replicas: 0 }).prepare(&world, &control).await.unwrap();
     let app = &control.app;
     let project = project(app).await.unwrap().id;
-    let source = rows_request(backup(oldest(app).await.unwrap().id.as_str())).source;
-    let (_, opened) = open(app, &test_actor(), &project, &source, None, 600).await.unwrap();
+    let source = RestoreRequest {
+        to: Some("other".into()),
+        ..backup(oldest(app).await.unwrap().id.as_str())
+    };
+    let opened = open_for(app, &source, 600).await.unwrap();
     while find_opened(app, &project, opened.as_str(), None)
         .await
         .unwrap()
@@ -135,14 +133,10 @@ async fn rows_come_from_an_opened_backup_also_after_it_was_closed() {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
     for count_only in [true, false] {
-        let request = MissingRowsRequest {
-            opened: Some(opened.to_string()),
-            count_only,
-            ..rows_request(RestoreRequest::default())
-        };
-        let planned = missing_rows::plan(app, &project, &request).await.unwrap();
-        assert_eq!(planned.state.opened.as_ref(), Some(&opened));
-        let (_, id) = missing_rows::run(app, &test_actor(), &project, &request).await.unwrap();
+        let request =
+            MissingRowsRequest { opened: Some(opened.to_string()), count_only, ..rows_request() };
+        let id = start(add_missing_rows(call(app).await.unwrap(), request)).await.unwrap();
+        assert_eq!(app.runner.state(&id).await.unwrap()["opened"], opened.as_str());
         let end = await_end(&app.runner, &id).await.unwrap();
         assert_eq!(end.output["tables"][0]["missing"], 1, "{end:?}");
         assert_eq!(count_in_other(&world, app).await.unwrap(), usize::from(!count_only));
@@ -167,17 +161,13 @@ impl Scenario for Open {
         self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        Ok(open(
-            app,
-            &test_actor(),
-            &project(app).await?.id,
-            &backup(oldest(app).await?.id.as_str()),
-            None,
-            0,
-        )
-        .await?
-        .1)
+        open_for(app, &backup(oldest(app).await?.id.as_str()), 0).await
     }
+}
+
+async fn open_for(app: &App, source: &RestoreRequest, seconds: u64) -> Result<OperationId> {
+    let (cluster, state) = open::plan(app, &project(app).await?.id, source, None, seconds).await?;
+    open::open(app, &test_actor(), &cluster, &state).await
 }
 
 fn backup(id: &str) -> RestoreRequest {
@@ -192,8 +182,7 @@ async fn an_opened_backup_is_read_until_it_is_closed() {
     let (_, made) = Shop { engine: "memo", replicas: 0 }.open(&world, &control).await.unwrap();
     let app = &control.app;
     let project = project(&control.app).await.unwrap().id;
-    let (_, id) =
-        open(app, &test_actor(), &project, &backup(made.id.as_str()), None, 600).await.unwrap();
+    let id = open_for(app, &backup(made.id.as_str()), 600).await.unwrap();
     let look = async || find_opened(app, &project, id.as_str(), None).await.unwrap();
 
     let contents = loop {
@@ -232,25 +221,26 @@ async fn what_cannot_be_copied_changes_nothing() {
     let control = world.start_control().await.unwrap();
     world.clients.set_idle(true);
     let (shop, backup) = Shop { engine: "memo", replicas: 0 }.open(&world, &control).await.unwrap();
-    let project = project(&control.app).await.unwrap().id;
+    let call = call(&control.app).await.unwrap();
 
-    let planned = plan(&control.app, &project, &request(backup.id.as_str(), "a")).await.unwrap();
-    assert_eq!((planned.rows, planned.target.id), (Some(1), shop.id.clone()));
+    let dry_run = Call { query: Query(vec![("dry_run".into(), "true".into())]), ..call.clone() };
+    let plan = extract_table(dry_run, request(backup.id.as_str(), "a")).await.unwrap();
+    let shown = plan.dry_run(&control.app).await.unwrap();
+    assert_eq!(shown.numbers["rows"], Some(1));
+    assert!(shown.summary[0].starts_with(&format!("cluster {} ", shop.name)), "{shown:?}");
     let taken = ExtractRequest { rename: None, ..request(backup.id.as_str(), "a") };
     assert_eq!(
-        plan(&control.app, &project, &taken).await.map(drop).unwrap_err().code,
+        start(extract_table(call.clone(), taken.clone())).await.unwrap_err().code,
         "table_exists"
     );
     let unconfirmed = ExtractRequest { replace: true, ..taken };
     assert_eq!(
-        run(&control.app, &test_actor(), &project, &unconfirmed).await.map(drop).unwrap_err().code,
+        start(extract_table(call.clone(), unconfirmed)).await.unwrap_err().code,
         "confirmation_mismatch"
     );
 
     // Written after the backup.
-    let (_, id) = run(&control.app, &test_actor(), &project, &request(backup.id.as_str(), "b"))
-        .await
-        .unwrap();
+    let id = start(extract_table(call, request(backup.id.as_str(), "b"))).await.unwrap();
     let end = await_end(&control.app.runner, &id).await.unwrap();
     assert!(end.status == ExecutionStatus::Failed, "{end:?}");
     assert!(end.error.as_ref().is_some_and(|e| e.message.contains("not found")), "{end:?}");

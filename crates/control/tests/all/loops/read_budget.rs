@@ -8,7 +8,7 @@ use mainstay_control::{
     plan::storages::read_budget::Reader,
     requests::{
         backups,
-        storages::{self, reads},
+        storages::{self, reads, repair::repair_storage},
     },
     services::{self, backups::new_backup::NewBackup},
     tasks::{backups::restore_tests, storages::scrub},
@@ -19,7 +19,7 @@ use mainstay_model::{
 };
 use mainstay_operations::ExecutionStatus;
 use mainstay_store::{Paging, storages::StorageRow};
-use mainstay_world::{await_end, test_actor};
+use mainstay_world::{await_end, call, start, test_actor};
 
 async fn second(fixture: &Fixture) -> StorageRow {
     services::storages::resolve(fixture.app(), &fixture.shop.project, "second").await.unwrap()
@@ -173,9 +173,12 @@ async fn the_alert_of_a_scrub_that_found_damage_does_not_wait_for_the_budget() {
         if is_repaired {
             await_end(
                 &fixture.app().runner,
-                &storages::repair(fixture.app(), &test_actor(), &second(&fixture).await)
-                    .await
-                    .unwrap(),
+                &start(repair_storage(
+                    call(fixture.app()).await.unwrap(),
+                    second(&fixture).await.id.to_string(),
+                ))
+                .await
+                .unwrap(),
             )
             .await
             .unwrap();

@@ -2,6 +2,7 @@
 
 use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     ops::{clusters::delete::purge::PurgeCluster, restores::undelete_cluster::UndeleteCluster},
@@ -12,7 +13,7 @@ use mainstay_control::{
 };
 use mainstay_model::{OperationId, Result, cluster::Cluster};
 use mainstay_operations::Operation;
-use mainstay_world::{Ack, ControlPlane, World, cluster, project, test_actor};
+use mainstay_world::{Ack, ControlPlane, World, call, cluster, project, start, test_actor};
 
 /// Creates the cluster `shop` and deletes it, so that its final backup is in the recycle bin.
 async fn delete_shop(shop: Shop, world: &World, control: &ControlPlane) -> Result<()> {
@@ -40,7 +41,8 @@ impl Scenario for Undelete {
         delete_shop(self.0, world, control).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        Ok(recycle_bin::undelete(app, &test_actor(), &deleted_shop(app).await?, None).await?.1)
+        start(recycle_bin::undelete_cluster(call(app).await?, "shop".into(), Default::default()))
+            .await
     }
     fn may_lose(&self, _: &World, _: &Ack) -> bool {
         false
@@ -77,7 +79,8 @@ impl Scenario for Purge {
         delete_shop(self.0, world, control).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        recycle_bin::purge(app, &test_actor(), &deleted_shop(app).await?, Some("shop")).await
+        let request = dto::DeleteCluster { confirm: Some("shop".into()), ..Default::default() };
+        start(recycle_bin::purge_cluster(call(app).await?, "shop".into(), request)).await
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let all = world.backups().await?;

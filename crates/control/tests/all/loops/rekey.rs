@@ -13,6 +13,7 @@ use mainstay_control::{
             self, RestoreRequest,
             recovery::{self, RecoverySource},
         },
+        storages::rekey::rekey_storage,
     },
     services::{self, backups::new_backup::NewBackup},
 };
@@ -23,7 +24,7 @@ use mainstay_model::{
 };
 use mainstay_operations::Operation;
 use mainstay_store::{self as store, storages::StorageRow};
-use mainstay_world::{ControlPlane, World, cluster, project, test_actor};
+use mainstay_world::{ControlPlane, World, call, cluster, project, start, test_actor};
 
 async fn storage_named(app: &App, name: &str) -> Result<StorageRow> {
     services::storages::resolve(app, &project(app).await?.id, name).await
@@ -41,7 +42,7 @@ impl Scenario for Rekey {
         self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        requests::storages::rekey(app, &test_actor(), &storage_named(app, "local").await?).await
+        start(rekey_storage(call(app).await?, "local".into())).await
     }
     /// All or nothing: the old repositories under another name with all they have, the new ones
     /// under the old name with all that goes there.
@@ -97,13 +98,8 @@ impl Fixture {
         world.clients.set_idle(true);
         let (shop, old) =
             Shop { engine: "memo", replicas: 0 }.open(&world, &control).await.unwrap();
-        let id = requests::storages::rekey(
-            &control.app,
-            &test_actor(),
-            &storage_named(&control.app, "local").await.unwrap(),
-        )
-        .await
-        .unwrap();
+        let id =
+            start(rekey_storage(call(&control.app).await.unwrap(), "local".into())).await.unwrap();
         control.await_success(&id).await.unwrap();
         let new = control.back_up(&shop).await.unwrap();
         let old = services::backups::get(&control.app, &old.id).await.unwrap();
@@ -180,7 +176,10 @@ async fn nothing_new_goes_to_the_old_repositories_and_they_go_when_they_are_empt
     );
     let old = storage_named(fixture.app(), "local-edition-1").await.unwrap();
     assert_eq!(
-        requests::storages::rekey(fixture.app(), &test_actor(), &old).await.unwrap_err().code,
+        start(rekey_storage(call(fixture.app()).await.unwrap(), old.id.to_string()))
+            .await
+            .unwrap_err()
+            .code,
         "storage_rekeyed"
     );
     assert_eq!(
@@ -191,13 +190,8 @@ async fn nothing_new_goes_to_the_old_repositories_and_they_go_when_they_are_empt
     fixture.control.await_success(&id).await.unwrap();
     requests::storages::remove(fixture.app(), &old).await.unwrap();
     // And once more.
-    let id = requests::storages::rekey(
-        fixture.app(),
-        &test_actor(),
-        &storage_named(fixture.app(), "local").await.unwrap(),
-    )
-    .await
-    .unwrap();
+    let id =
+        start(rekey_storage(call(fixture.app()).await.unwrap(), "local".into())).await.unwrap();
     fixture.control.await_success(&id).await.unwrap();
     assert_eq!(storage_named(fixture.app(), "local-edition-2").await.unwrap().edition, 2);
     assert_eq!(storage_named(fixture.app(), "local").await.unwrap().edition, 3);
@@ -215,13 +209,7 @@ async fn what_is_under_way_ends_where_it_began() {
         requests::backups::create(&control.app, &test_actor(), &shop, NewBackup::default())
             .await
             .unwrap();
-    let id = requests::storages::rekey(
-        &control.app,
-        &test_actor(),
-        &storage_named(&control.app, "local").await.unwrap(),
-    )
-    .await
-    .unwrap();
+    let id = start(rekey_storage(call(&control.app).await.unwrap(), "local".into())).await.unwrap();
     control.await_success(&id).await.unwrap();
     world.fakes.faults.switch("storage.stalls.local", false);
     control.await_success(&making).await.unwrap();

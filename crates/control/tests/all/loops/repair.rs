@@ -8,14 +8,17 @@ use async_trait::async_trait;
 use mainstay_control::{
     App,
     ops::storages::repair_storage::RepairStorage,
-    requests::{self, storages},
+    requests::{
+        self,
+        storages::{self, repair::repair_storage},
+    },
     services,
     tasks::backups::damage,
 };
 use mainstay_model::{ErrorKind, OperationId, Result, backup::BackupStatus};
 use mainstay_operations::{ExecutionStatus, Operation};
 use mainstay_store::storages::StorageRow;
-use mainstay_world::{ControlPlane, World, project, test_actor};
+use mainstay_world::{ControlPlane, World, call, project, start, test_actor};
 
 async fn local(app: &App) -> Result<StorageRow> {
     services::storages::resolve(app, &project(app).await?.id, "local").await
@@ -41,7 +44,7 @@ impl Scenario for Repair {
         Ok(())
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        storages::repair(app, &test_actor(), &local(app).await?).await
+        start(repair_storage(call(app).await?, "local".into())).await
     }
     /// The good copy is never harmed.
     async fn check(&self, world: &World, _: &App, succeeded: bool) -> Result<()> {
@@ -67,11 +70,10 @@ async fn what_has_no_good_copy_is_listed_and_keeps_the_storage_unhealthy() {
     let repair = async || {
         fixture
             .end(
-                &storages::repair(
-                    fixture.app(),
-                    &test_actor(),
-                    &local(fixture.app()).await.unwrap(),
-                )
+                &start(repair_storage(
+                    call(fixture.app()).await.unwrap(),
+                    local(fixture.app()).await.unwrap().id.to_string(),
+                ))
                 .await
                 .unwrap(),
             )
@@ -121,7 +123,11 @@ async fn copies_that_were_never_stored_are_made() {
         services::storages::resolve(fixture.app(), &backup.project, "second").await.unwrap();
     fixture
         .control
-        .await_success(&storages::repair(fixture.app(), &test_actor(), &second).await.unwrap())
+        .await_success(
+            &start(repair_storage(call(fixture.app()).await.unwrap(), second.id.to_string()))
+                .await
+                .unwrap(),
+        )
         .await
         .unwrap();
     assert_eq!(fixture.reload(&backup).await.status, BackupStatus::Completed);

@@ -6,6 +6,7 @@ use crate::loops::{
     scenario::{Scenario, Shop, check_failed},
 };
 use async_trait::async_trait;
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     ops::restores::{
@@ -25,7 +26,7 @@ use mainstay_model::{
 };
 use mainstay_operations::Operation;
 use mainstay_store::{Paging, restores::RestoreFilter};
-use mainstay_world::{Ack, ControlPlane, World, project, test_actor, topology};
+use mainstay_world::{Ack, ControlPlane, World, call, project, start, test_actor, topology};
 
 async fn request(app: &App, request: RestoreRequest) -> Result<OperationId> {
     let project = project(app).await?.id;
@@ -443,11 +444,9 @@ async fn a_backup_is_not_deleted_while_it_is_restored() {
         .await_success(&clusters::delete(app, &by, &shop, how(false)).await.unwrap())
         .await
         .unwrap();
-    let deleted = mainstay_store::clusters::get(&mut app.store.read().await.unwrap(), &shop.id)
-        .await
-        .unwrap();
+    let request = dto::DeleteCluster { confirm: Some("shop".into()), ..Default::default() };
     assert!(
-        recycle_bin::purge(app, &by, &deleted, Some("shop"))
+        start(recycle_bin::purge_cluster(call(app).await.unwrap(), shop.id.to_string(), request))
             .await
             .unwrap_err()
             .message

@@ -14,7 +14,7 @@ use mainstay_control::{
         clusters::{configure, move_endpoint, rotate_password, set_allow_list, set_tls},
         restores::set_recovery_keys::SetRecoveryKeys,
     },
-    requests::{self, clusters, people::projects},
+    requests::{clusters, people::projects, restores::recovery_keys},
     services::{self, backups},
 };
 use mainstay_drivers::storage::RepositoryKeys;
@@ -339,14 +339,11 @@ impl Scenario for Keys {
     }
     async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
         self.0.open(world, control).await?;
-        let (_, operation) = requests::restores::recovery_keys::add(
-            &control.app,
-            &test_actor(),
-            &project(&control.app).await?,
-            "safe",
-        )
-        .await?;
-        control.await_success(&operation).await.map(drop)
+        let request = dto::AddRecoveryKey { name: "safe".into() };
+        let added =
+            recovery_keys::add_recovery_key(call(&control.app).await?, "default".into(), request)
+                .await?;
+        control.await_success(&OperationId::parse(&added.operation).unwrap()).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let project = project(app).await?;
@@ -354,7 +351,9 @@ impl Scenario for Keys {
         let mut tx = app.store.begin_write().await?;
         mainstay_store::kv::put(&mut tx, "test/old-key", old.reveal()).await?;
         mainstay_store::commit(tx).await?;
-        Ok(requests::restores::recovery_keys::rotate(app, &test_actor(), &project).await?.1)
+        let rotated =
+            recovery_keys::rotate_recovery_key(call(app).await?, "default".into()).await?;
+        Ok(OperationId::parse(&rotated.operation).unwrap())
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let project = project(app).await?.id;
@@ -365,7 +364,7 @@ impl Scenario for Keys {
         for key in services::restores::recovery_keys::all(app, &project).await? {
             all.push(opens(app, &key).await?);
         }
-        let view = requests::restores::recovery_keys::view(app, &project).await?;
+        let view = recovery_keys::list_recovery_keys(call(app).await?, "default".into()).await?;
         let old = opens(app, &Secret::new(old)).await?;
         let wrongly = match succeeded {
             true => all != [true, true] || old || !view.in_place,

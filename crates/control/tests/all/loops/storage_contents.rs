@@ -10,7 +10,7 @@ use mainstay_control::{
         backups::{self, pitr},
         storages::{self, contents},
     },
-    services::{self, storages::repositories},
+    services::{self, backups::self_backup_timing, storages::repositories},
     tasks::{
         backups::{archive_wal, self_backup},
         storages::{check_storages, compare_storages},
@@ -236,7 +236,7 @@ async fn a_missing_backup_of_mainstay_itself_is_withdrawn() {
     let row = local(app).await;
     let has_last = async || {
         contents::compare(app, &row).await.unwrap();
-        self_backup::list(app).await.unwrap()[0].last.is_some()
+        self_backup_timing::list(app).await.unwrap()[0].status.last.is_some()
     };
     assert!(has_last().await);
 

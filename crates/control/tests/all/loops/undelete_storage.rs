@@ -3,6 +3,7 @@
 
 use crate::loops::scenario::{Scenario, check_failed};
 use async_trait::async_trait;
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     ops::storages::undelete_storage::UndeleteStorage,
@@ -12,7 +13,7 @@ use mainstay_control::{
 use mainstay_model::{OperationId, Result, Secret};
 use mainstay_operations::Operation;
 use mainstay_store::storages::StorageRow;
-use mainstay_world::{ControlPlane, World, project, test_actor};
+use mainstay_world::{ControlPlane, World, call, project, start};
 
 async fn cloud(app: &App) -> Result<StorageRow> {
     services::storages::resolve(app, &project(app).await?.id, "cloud").await
@@ -43,7 +44,9 @@ impl Scenario for Undelete {
         storages::add(&control.app, &project(&control.app).await?.id, new).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        deleted::undelete(app, &test_actor(), &cloud(app).await?, None).await
+        let id = cloud(app).await?.id.to_string();
+        let request = dto::UndeleteStorage { as_of: None };
+        start(deleted::undelete_storage(call(app).await?, id, request)).await
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let row = cloud(app).await?;

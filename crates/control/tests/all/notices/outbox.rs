@@ -15,7 +15,7 @@ use mainstay_control::{
 use mainstay_model::{ErrorCode, ErrorKind, backup::BackupStatus};
 use mainstay_store as store;
 use mainstay_testkit::{NotifierBehavior, eventually, saw};
-use mainstay_world::{World, test_actor};
+use mainstay_world::{World, call, start, test_actor};
 use std::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -167,9 +167,12 @@ async fn the_default_events_include_a_restore_from_the_recycle_bin() {
         requests::clusters::delete(&control.app, &test_actor(), &shop, how).await.unwrap();
     control.await_success(&deletion).await.unwrap();
     notifier(&control.app, "default", "ok", &["problems"]).await;
-    let deleted = recycle_bin::resolve(&control.app, &shop.project, "shop").await.unwrap();
-    let (_, operation) =
-        recycle_bin::undelete(&control.app, &test_actor(), &deleted, None).await.unwrap();
+    let undelete = recycle_bin::undelete_cluster(
+        call(&control.app).await.unwrap(),
+        "shop".into(),
+        Default::default(),
+    );
+    let operation = start(undelete).await.unwrap();
     control.await_success(&operation).await.unwrap();
     assert_eq!(delivered_kinds(&world, &control, "default").await, [NotificationKind::RestoreDone]);
     control.close().await;

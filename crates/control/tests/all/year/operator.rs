@@ -10,7 +10,7 @@ use mainstay_control::{
         backups::{self, pitr, retention},
         clusters,
         restores::{self, RestoreRequest},
-        storages::{self, reads},
+        storages::{self, reads, repair::repair_storage},
     },
     services,
 };
@@ -21,7 +21,7 @@ use mainstay_model::{
 };
 use mainstay_store::{self as store, storages::StorageRow};
 use mainstay_testkit::now;
-use mainstay_world::{await_end, cluster, test_actor};
+use mainstay_world::{await_end, call, cluster, start, test_actor};
 use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 
 async fn open_alerts(scene: &Scene) -> Vec<Alert> {
@@ -76,9 +76,8 @@ pub async fn follow_advice(scene: &Scene) {
 /// Also deletes the backups that stay lost.
 async fn repair(scene: &Scene, row: &StorageRow) {
     let app = scene.app();
-    let repair = await_end(&app.runner, &storages::repair(app, &test_actor(), row).await.unwrap())
-        .await
-        .unwrap();
+    let id = start(repair_storage(call(app).await.unwrap(), row.id.to_string())).await.unwrap();
+    let repair = await_end(&app.runner, &id).await.unwrap();
     scene.log(&format!("the operator repairs storage {}: {:.200}", row.name, repair.sentence));
     assert!(repair.error.as_ref().is_none_or(|e| e.kind == ErrorKind::Integrity), "{repair:?}");
     for lost in scene.backups().await.iter().filter(|backup| backup.status == BackupStatus::Failed)
