@@ -6,9 +6,13 @@ use mainstay_control::{App, ops::clusters::reindex, requests::clusters, tasks};
 use mainstay_model::{OperationId, Result, alert::AlertKind, cluster::ClusterStatus};
 use mainstay_operations::Operation;
 use mainstay_store as store;
-use mainstay_world::{ControlPlane, World, cluster, test_actor};
+use mainstay_world::{ControlPlane, World, call, cluster, start, test_actor};
 
 const CHANGED: &str = "engine.collation_changed";
+
+async fn reindex_shop(app: &App) -> Result<OperationId> {
+    start(clusters::reindex::reindex_cluster(call(app).await?, "shop".into())).await
+}
 
 #[derive(Clone)]
 pub struct Reindex(pub Shop);
@@ -22,7 +26,7 @@ impl Scenario for Reindex {
         self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        clusters::reindex(app, &test_actor(), &cluster(app, "shop").await?).await
+        reindex_shop(app).await
     }
     async fn check(&self, _: &World, app: &App, _: bool) -> Result<()> {
         let phase = cluster(app, "shop").await?.phase;
@@ -80,14 +84,7 @@ async fn a_start_with_other_rules_is_an_alert_until_the_indexes_are_rebuilt() {
         .await
         .unwrap();
 
-    control
-        .await_success(
-            &clusters::reindex(app, &test_actor(), &cluster(app, "shop").await.unwrap())
-                .await
-                .unwrap(),
-        )
-        .await
-        .unwrap();
+    control.await_success(&reindex_shop(app).await.unwrap()).await.unwrap();
     assert_eq!(status_and_alerts(&control).await, (ClusterStatus::Running, vec![]));
     control.close().await;
 }

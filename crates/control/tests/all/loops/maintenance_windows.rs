@@ -4,23 +4,17 @@ use crate::loops::{
     retention_fixture::{DAY, Fixture, HOUR, set_up},
     upgrades::{GONE, OLD, set_version},
 };
-use mainstay_control::{
-    plan::clusters::resize::SizeRequest,
-    requests::clusters::{
-        self,
-        maintenance_window::{self, WindowChange},
-        resize,
-    },
-};
+use mainstay_api_types as dto;
+use mainstay_control::requests::clusters::{self, maintenance_window, resize};
 use mainstay_model::{
     alert::AlertKind,
-    cluster::Cluster,
+    cluster::{Cluster, PlannedMaintenance},
     maintenance::{LastMaintenance, MaintenanceResult},
     timing::RecurringWindow,
 };
 use mainstay_operations::OperationFilter;
 use mainstay_store as store;
-use mainstay_world::{cluster, test_actor};
+use mainstay_world::{call, cluster, test_actor};
 
 /// It opens an hour after the clock's first time.
 const WINDOW: &str = "thu 04:00-06:00";
@@ -32,7 +26,7 @@ async fn shop(fixture: &Fixture) -> Cluster {
 async fn set(fixture: &Fixture, auto_upgrade: bool, weekly_restart: bool) {
     let window = Some(WINDOW.into());
     let time_zone = Some("UTC".into());
-    let change = WindowChange {
+    let change = dto::SetMaintenanceWindow {
         window,
         time_zone,
         auto_upgrade: Some(auto_upgrade),
@@ -162,29 +156,27 @@ async fn nothing_starts_on_a_stopped_cluster_or_after_the_window() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_planned_resize_that_is_refused_raises_an_alert_until_it_is_cancelled() {
     let fixture = set_up().await;
-    let request = SizeRequest {
+    let request = dto::NodeSize {
         plan: None,
         cpus: Some(1),
         memory_bytes: Some(512 << 20),
         storage_bytes: Some(1 << 30),
     };
-    let mut size = resize::choose_size(fixture.app(), &fixture.shop, &request).await.unwrap();
+    let mut size = resize::choose_size(fixture.app(), &fixture.shop, request).await.unwrap();
     size.memory_bytes = 1 << 50;
-    resize::plan_maintenance(
-        fixture.app(),
-        &test_actor(),
-        &fixture.shop,
-        RecurringWindow::parse(WINDOW, "UTC").unwrap(),
-        Some(size),
-    )
-    .await
-    .unwrap();
+    let maintenance = PlannedMaintenance {
+        window: RecurringWindow::parse(WINDOW, "UTC").unwrap(),
+        size: Some(size),
+        requested_by: test_actor().name,
+        problem: None,
+    };
+    resize::set_maintenance(fixture.app(), &fixture.shop, Some(maintenance)).await.unwrap();
     fixture.clock.advance(HOUR);
     for _ in 0..2 {
         fixture.control.run_task("maintenance").await.unwrap();
     }
     assert!(alert(&fixture, AlertKind::MaintenanceRefused).await.unwrap().contains("is too small"));
-    resize::cancel_maintenance(fixture.app(), &shop(&fixture).await).await.unwrap();
+    resize::cancel_maintenance(call(fixture.app()).await.unwrap(), "shop".into()).await.unwrap();
     fixture.control.run_task("maintenance").await.unwrap();
     assert_eq!(
         (alert(&fixture, AlertKind::MaintenanceRefused).await, count(&fixture, "resize").await),

@@ -2,14 +2,14 @@
 
 use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
+use mainstay_api_types as dto;
 use mainstay_control::{
     App, ops,
-    plan::clusters::resize::SizeRequest,
     requests::clusters::{self, resize},
 };
 use mainstay_model::{OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;
-use mainstay_world::{ControlPlane, World, cluster, test_actor, topology};
+use mainstay_world::{ControlPlane, World, call, cluster, start, test_actor, topology};
 
 const MEMORY_BYTES: u64 = 512 << 20;
 
@@ -31,16 +31,13 @@ impl Scenario for Resize {
             .map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        let shop = cluster(app, "shop").await?;
-        let request = SizeRequest {
+        let request = dto::NodeSize {
             plan: None,
             cpus: Some(1),
             memory_bytes: Some(MEMORY_BYTES),
             storage_bytes: Some(1 << 30),
         };
-        let planned =
-            resize::plan(app, &shop, resize::choose_size(app, &shop, &request).await?).await?;
-        resize::resize(app, &test_actor(), &shop, planned).await
+        start(resize::resize_cluster(call(app).await?, "shop".into(), request)).await
     }
     fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::Promotion)

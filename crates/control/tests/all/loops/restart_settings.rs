@@ -3,6 +3,7 @@
 
 use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     ops::clusters::set_extension::SetExtension,
@@ -16,7 +17,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{ExecutionStatus, Operation};
 use mainstay_store as store;
-use mainstay_world::{ControlPlane, World, await_end, cluster, test_actor, topology};
+use mainstay_world::{ControlPlane, World, await_end, call, cluster, start, test_actor, topology};
 
 /// An extension that the server loads at its start, created or removed again.
 #[derive(Clone)]
@@ -24,8 +25,13 @@ pub struct Extend(pub Shop, pub bool);
 
 const EXTENSION: &str = "statistics";
 
-fn change(wanted: bool) -> extensions::ExtensionChange<'static> {
-    extensions::ExtensionChange { database: None, schema: None, name: EXTENSION, wanted }
+async fn set_extension(app: &App, wanted: bool) -> Result<OperationId> {
+    let call = call(app).await?;
+    if !wanted {
+        return start(extensions::remove_extension(call, "shop".into(), EXTENSION.into())).await;
+    }
+    let request = dto::CreateExtension { name: EXTENSION.into(), ..Default::default() };
+    start(extensions::create_extension(call, "shop".into(), request)).await
 }
 
 #[async_trait(?Send)]
@@ -34,18 +40,14 @@ impl Scenario for Extend {
         SetExtension::KIND
     }
     async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
-        let (shop, _) = self.0.open(world, control).await?;
+        self.0.open(world, control).await?;
         if !self.1 {
-            control
-                .await_success(
-                    &extensions::set(&control.app, &test_actor(), &shop, change(true)).await?,
-                )
-                .await?;
+            control.await_success(&set_extension(&control.app, true).await?).await?;
         }
         Ok(())
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        extensions::set(app, &test_actor(), &cluster(app, "shop").await?, change(self.1)).await
+        set_extension(app, self.1).await
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = cluster(app, "shop").await?;

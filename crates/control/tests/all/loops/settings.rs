@@ -18,10 +18,13 @@ use mainstay_control::{
     services::{self, backups},
 };
 use mainstay_drivers::storage::RepositoryKeys;
-use mainstay_model::{AllowEntry, OperationId, Result, Secret};
+use mainstay_model::{OperationId, Result, Secret};
 use mainstay_operations::Operation;
 use mainstay_rpc::verbs::CheckKey;
-use mainstay_world::{ControlPlane, World, call, cluster, project, start, test_actor, topology};
+use mainstay_world::{
+    ControlPlane, World, allow_only, call, change_password, cluster, project, start, test_actor,
+    topology,
+};
 use std::sync::{Arc, Mutex};
 
 #[derive(Clone)]
@@ -66,10 +69,6 @@ impl Scenario for Configure {
 #[derive(Clone)]
 pub struct SetAllowList(pub Shop, pub State);
 
-fn entry(cidr: &str) -> AllowEntry {
-    AllowEntry::parse(cidr, "", 0).unwrap()
-}
-
 #[async_trait(?Send)]
 impl Scenario for SetAllowList {
     fn kind(&self) -> &'static str {
@@ -77,17 +76,7 @@ impl Scenario for SetAllowList {
     }
     async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
         let (cluster, _) = self.0.open(world, control).await?;
-        control
-            .await_success(
-                &clusters::set_allow_list(
-                    &control.app,
-                    &test_actor(),
-                    &cluster,
-                    vec![entry("10.0.0.0/8")],
-                )
-                .await?,
-            )
-            .await?;
+        control.await_success(&allow_only(&control.app, &cluster, &["10.0.0.0/8"]).await?).await?;
         if self.1 == State::Stopped {
             control
                 .await_success(&clusters::stop(&control.app, &test_actor(), &cluster).await?)
@@ -96,8 +85,8 @@ impl Scenario for SetAllowList {
         Ok(())
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        let list = vec![entry("127.0.0.0/8"), entry("10.1.0.0/16")];
-        clusters::set_allow_list(app, &test_actor(), &cluster(app, "shop").await?, list).await
+        let list = &["127.0.0.0/8", "10.1.0.0/16"];
+        allow_only(app, &cluster(app, "shop").await?, list).await
     }
 }
 
@@ -147,20 +136,12 @@ impl Scenario for MoveEndpoint {
         .await?;
         // Which has the gateway told.
         control
-            .await_success(
-                &clusters::set_allow_list(
-                    &control.app,
-                    &test_actor(),
-                    &cluster,
-                    vec![entry("127.0.0.0/8")],
-                )
-                .await?,
-            )
+            .await_success(&allow_only(&control.app, &cluster, &["127.0.0.0/8"]).await?)
             .await
             .map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        clusters::move_endpoint(app, &test_actor(), &cluster(app, "shop").await?).await
+        start(clusters::endpoint::move_endpoint(call(app).await?, "shop".into())).await
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = cluster(app, "shop").await?;
@@ -201,27 +182,13 @@ impl Scenario for PoolingOff {
                 .await?;
         // Which has the gateway told.
         control
-            .await_success(
-                &clusters::set_allow_list(
-                    &control.app,
-                    &test_actor(),
-                    &cluster,
-                    vec![entry("127.0.0.0/8")],
-                )
-                .await?,
-            )
+            .await_success(&allow_only(&control.app, &cluster, &["127.0.0.0/8"]).await?)
             .await
             .map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        mainstay_control::requests::clusters::pooling::set(
-            app,
-            &test_actor(),
-            &cluster(app, "shop").await?,
-            None,
-            None,
-        )
-        .await
+        let off = dto::SetPooling::default();
+        start(clusters::pooling::set_pooling(call(app).await?, "shop".into(), off)).await
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = cluster(app, "shop").await?;
@@ -252,13 +219,14 @@ impl Scenario for ExtraEndpointOff {
             clusters::update_switches(&control.app, &cluster, |c| c.setup.extra_port = Some(1))
                 .await?;
         // A new allow-list sends the route to the gateway.
-        let list = vec![entry("127.0.0.0/8")];
-        let operation =
-            clusters::set_allow_list(&control.app, &test_actor(), &cluster, list).await?;
+        let list = &["127.0.0.0/8"];
+        let operation = allow_only(&control.app, &cluster, list).await?;
         control.await_success(&operation).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        clusters::extra_endpoint::set(app, &test_actor(), &cluster(app, "shop").await?, false).await
+        let off = dto::SetExtraEndpoint { enabled: false };
+        start(clusters::extra_endpoint::set_extra_endpoint(call(app).await?, "shop".into(), off))
+            .await
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = cluster(app, "shop").await?;
@@ -290,7 +258,7 @@ impl Scenario for Rotate {
         Ok(())
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        clusters::rotate_credentials(app, &test_actor(), &cluster(app, "shop").await?).await
+        change_password(app, &cluster(app, "shop").await?).await
     }
     /// That today's password opens the primary is true of every world.
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {

@@ -6,6 +6,7 @@ use crate::loops::{
     scenario::{Scenario, Shop, check_failed},
 };
 use async_trait::async_trait;
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     ops::{
@@ -14,7 +15,7 @@ use mainstay_control::{
         restores::restore_new::RestoreNew,
     },
     requests::{
-        clusters::create::{self, NewCluster},
+        clusters::create,
         nodes::{self, shard_count},
         restores::{self, RestoreRequest},
     },
@@ -22,7 +23,7 @@ use mainstay_control::{
 use mainstay_model::{OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;
 use mainstay_world::{
-    Ack, ControlPlane, World, cluster, cluster_request, project, test_actor, topology,
+    Ack, ControlPlane, World, call, cluster, cluster_request, project, start, test_actor, topology,
 };
 use std::sync::atomic::Ordering;
 
@@ -83,7 +84,7 @@ impl Scenario for Create {
         control.deploy("other", "memo", 0).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        let request = NewCluster { shards: Some(2), ..cluster_request("shop", "memo", 1) };
+        let request = dto::CreateCluster { shards: Some(2), ..cluster_request("shop", "memo", 1) };
         Ok(create::create(app, &test_actor(), &project(app).await?, request).await?.1)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
@@ -105,15 +106,8 @@ impl Scenario for Set {
         ["c", "d", "e", "f"].into_iter().try_for_each(|row| world.write(&cluster, row))
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        let shop = cluster(app, "shop").await?;
-        shard_count::set(
-            app,
-            &test_actor(),
-            &shop,
-            shard_count::plan(app, &shop, self.2).await?,
-            Some("shop"),
-        )
-        .await
+        let request = dto::SetShards { shards: self.2, confirm: Some("shop".into()) };
+        start(shard_count::set_shards(call(app).await?, "shop".into(), request)).await
     }
     fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::PreRestore)

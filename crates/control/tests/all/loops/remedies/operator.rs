@@ -2,6 +2,7 @@
 
 use super::failures::Failures;
 use crate::loops::{rewinds::damaged_page, seeded_random::SeededRandom};
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     requests::{
@@ -19,7 +20,7 @@ use mainstay_model::{
 use mainstay_operations::{ExecutionStatus, OperationFilter, OperationView, RunnerOptions};
 use mainstay_rpc::verbs::RemoveNode;
 use mainstay_testkit::fake_engine::read_log;
-use mainstay_world::{Ack, ControlPlane, World, cluster, fast_retries, test_actor, topology};
+use mainstay_world::{Ack, ControlPlane, World, call, cluster, fast_retries, started, topology};
 use std::{
     collections::BTreeSet,
     path::PathBuf,
@@ -321,14 +322,16 @@ impl Operator {
             }
             RemedyAction::RemoveHost => self.remove_host(target).await?,
             _ => {
-                let performed = remedies::perform(
-                    &app,
-                    &test_actor(),
-                    &cluster(&app, "shop").await?,
-                    &remedy.into(),
-                )
-                .await;
-                operation = Some(performed.map_err(|e| e.context("the remedy was refused"))?);
+                let choice = dto::PerformRemedy {
+                    action: remedy.known_action(),
+                    target: remedy.target.clone(),
+                    loss: remedy.known_loss(),
+                    loses_after: remedy.loses_after,
+                };
+                let performed =
+                    remedies::repair_cluster(call(&app).await?, "shop".into(), choice).await;
+                operation =
+                    Some(started(performed.map_err(|e| e.context("the remedy was refused"))?)?);
             }
         }
         if let Some(id) = operation {
