@@ -12,9 +12,10 @@ pub mod hosts;
 mod invariants;
 mod snapshot;
 
-pub use calls::{add_node, call, start};
+pub use calls::{add_node, call, copy_backup, kept_backup, set_pitr, start};
 pub use clients::{Ack, Clients};
 pub use cloud::FakeCloud;
+pub use mainstay_api_types as dto;
 
 use mainstay_agent::{Agent, AgentConfig};
 use mainstay_control::{
@@ -28,7 +29,6 @@ use mainstay_control::{
     },
     services::{
         self,
-        backups::new_backup,
         clusters::topology::{self, Topology},
         people::projects,
     },
@@ -483,13 +483,8 @@ impl ControlPlane {
     }
 
     pub async fn back_up(&self, cluster: &Cluster) -> Result<Backup> {
-        let (backup, id) = requests::backups::create(
-            &self.app,
-            &test_actor(),
-            cluster,
-            new_backup::NewBackup::default(),
-        )
-        .await?;
+        let (backup, id) =
+            requests::backups::create(&self.app, &test_actor(), cluster, kept_backup()).await?;
         self.await_success(&id).await?;
         services::backups::get(&self.app, &backup.id).await
     }

@@ -5,7 +5,7 @@ use mainstay_control::{
     App,
     requests::{
         self,
-        backups::{groups, pitr},
+        backups::groups,
         clusters::{
             self,
             create::{self, NewCluster},
@@ -16,14 +16,14 @@ use mainstay_control::{
         restores::{self, RestoreRequest},
         storages::{self, NewStorage},
     },
-    services::{self, backups::new_backup::NewBackup, people::projects},
+    services::{self, people::projects},
     tasks::backups::self_backup,
 };
 use mainstay_drivers::storage::StorageLocation;
 use mainstay_model::{OperationId, ProjectId, Result, cluster::Cluster};
 use mainstay_store::{self as store, storages::StorageRow};
 use mainstay_testkit::machine_loss::{Change, Target};
-use mainstay_world::{ControlPlane, cluster_request, project, test_actor};
+use mainstay_world::{ControlPlane, cluster_request, dto, kept_backup, project, test_actor};
 use tokio_util::sync::CancellationToken;
 
 pub async fn resolve(app: &App, target: &Target) -> Result<Cluster> {
@@ -45,7 +45,7 @@ pub async fn submit(
     let cluster = resolve(app, target).await;
     let operation = match change {
         Change::Create { has_pitr } => {
-            let pitr = pitr::PitrRequest { on: *has_pitr, ..pitr::PitrRequest::default() };
+            let pitr = dto::SetPointInTime { on: *has_pitr, ..dto::SetPointInTime::default() };
             create::create(
                 app,
                 by,
@@ -56,7 +56,7 @@ pub async fn submit(
             .1
         }
         Change::BackUp => {
-            let made = requests::backups::create(app, by, &cluster?, NewBackup::default()).await?;
+            let made = requests::backups::create(app, by, &cluster?, kept_backup()).await?;
             return Ok((made.1, made.0.id.to_string()));
         }
         Change::Restore { backup } => {
@@ -92,8 +92,8 @@ pub async fn submit(
         }
         Change::BackUpGroup { other } => {
             let members = [name.clone(), other.clone()];
-            let group = groups::create(app, &project.id, "both", &members).await?.group;
-            groups::back_up(app, by, &group, NewBackup::default()).await?.1
+            let group = groups::create(app, &project.id, "both", &members).await?;
+            groups::back_up(app, by, &group, kept_backup()).await?.1
         }
     };
     Ok((operation, String::new()))

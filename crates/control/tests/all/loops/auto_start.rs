@@ -5,7 +5,7 @@ use crate::loops::scenario::Shop;
 use async_trait::async_trait;
 use mainstay_control::{
     requests::{self, clusters, nodes},
-    services::{self, backups::new_backup::NewBackup, monitoring::probe},
+    services::{self, monitoring::probe},
     tasks::clusters::keep_running,
 };
 use mainstay_model::{
@@ -15,7 +15,7 @@ use mainstay_operations::{
     ExecutionStatus, FaultAction, FaultInjector, FaultPoint, FaultTiming, RunnerOptions,
 };
 use mainstay_world::{
-    ControlPlane, World, await_end, fast_retries, many_retries, test_actor, topology,
+    ControlPlane, World, await_end, fast_retries, kept_backup, many_retries, test_actor, topology,
 };
 use std::sync::Arc;
 
@@ -110,7 +110,7 @@ async fn a_backup_that_a_power_cut_interrupted_finds_its_database_up() {
         let fixture = Fixture::new(engine, replicas).await;
         let cluster = fixture.cluster.clone();
         let begun = async |control: &ControlPlane| {
-            requests::backups::create(&control.app, &test_actor(), &cluster, NewBackup::default())
+            requests::backups::create(&control.app, &test_actor(), &cluster, kept_backup())
                 .await
                 .unwrap()
                 .1
@@ -220,14 +220,10 @@ async fn a_backup_is_read_from_whoever_runs_whatever_is_stuck() {
     );
     let id = nodes::reboot(&control.app, &test_actor(), &fixture.cluster, "shop-1").await.unwrap();
     assert_eq!(await_end(&control.app.runner, &id).await.unwrap().status, ExecutionStatus::Stuck);
-    let (backup, made) = requests::backups::create(
-        &control.app,
-        &test_actor(),
-        &fixture.cluster,
-        NewBackup::default(),
-    )
-    .await
-    .unwrap();
+    let (backup, made) =
+        requests::backups::create(&control.app, &test_actor(), &fixture.cluster, kept_backup())
+            .await
+            .unwrap();
     assert_eq!(
         await_end(&control.app.runner, &made).await.unwrap().status,
         ExecutionStatus::Succeeded

@@ -14,14 +14,13 @@ use mainstay_control::{
         submit,
     },
     requests::backups,
-    services::backups::new_backup::NewBackup,
 };
 use mainstay_model::{
     Error, OperationId, Result,
     backup::{Backup, BackupStatus, PendingDeletion, Verification},
 };
 use mainstay_operations::{LockMode, Operation};
-use mainstay_world::{ControlPlane, World, cluster, project, test_actor};
+use mainstay_world::{ControlPlane, World, cluster, kept_backup, project, test_actor};
 
 #[derive(Clone)]
 pub struct BackUp(pub Shop);
@@ -35,7 +34,7 @@ impl Scenario for BackUp {
         self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        Ok(backups::create(app, &test_actor(), &cluster(app, "shop").await?, NewBackup::default())
+        Ok(backups::create(app, &test_actor(), &cluster(app, "shop").await?, kept_backup())
             .await?
             .1)
     }
@@ -62,7 +61,7 @@ pub async fn oldest(app: &App) -> Result<Backup> {
         ..Default::default()
     };
     let paging = mainstay_store::Paging::new(None, None)?;
-    backups::list(app, &filter, &paging)
+    mainstay_store::backups::list(&mut *app.store.read().await?, &filter, &paging)
         .await?
         .items
         .pop()

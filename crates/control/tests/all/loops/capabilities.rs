@@ -2,17 +2,17 @@
 //! request that an engine does not support never leaves the cluster locked.
 
 use crate::loops::scenario::Shop;
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     requests::{
-        backups::{self, pitr},
-        clusters, nodes,
+        backups, clusters, nodes,
         restores::{self, RestoreRequest},
     },
 };
 use mainstay_model::{ErrorKind, OperationId, Result, cluster::Cluster};
 use mainstay_operations::{ExecutionStatus, OperationFilter};
-use mainstay_world::{World, add_node, await_end, cluster, test_actor};
+use mainstay_world::{World, add_node, await_end, cluster, kept_backup, set_pitr, test_actor};
 
 const VERBS: [&str; 14] = [
     "pitr off",
@@ -36,11 +36,9 @@ async fn submit_verb(app: &App, verb: &str, shop: &Cluster) -> Result<OperationI
     let by = test_actor();
     match verb {
         "pitr on" => {
-            pitr::set(app, &by, shop, &pitr::PitrRequest { on: true, ..Default::default() }).await
+            set_pitr(app, shop, &dto::SetPointInTime { on: true, ..Default::default() }).await
         }
-        "pitr off" | "pitr off again" => {
-            pitr::set(app, &by, shop, &pitr::PitrRequest::default()).await
-        }
+        "pitr off" | "pitr off again" => set_pitr(app, shop, &dto::SetPointInTime::default()).await,
         "restore to a moment" => {
             let to = Some("shop".into());
             let until = Some(app.now().to_string());
@@ -54,7 +52,7 @@ async fn submit_verb(app: &App, verb: &str, shop: &Cluster) -> Result<OperationI
             let request = RestoreRequest { confirm: Some("shop".into()), ..request };
             Ok(restores::run(app, &by, &shop.project, &request, &hash).await?.1)
         }
-        "back up" => Ok(backups::create(app, &by, shop, Default::default()).await?.1),
+        "back up" => Ok(backups::create(app, &by, shop, kept_backup()).await?.1),
         "rotate" => clusters::rotate_credentials(app, &by, shop).await,
         "configure" => {
             clusters::configure(

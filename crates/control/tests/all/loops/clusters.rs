@@ -14,12 +14,13 @@ use mainstay_control::{
         backups,
         clusters::{self, Deletion, attach, create},
     },
-    services::backups::new_backup::NewBackup,
 };
 use mainstay_model::{AllowEntry, OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;
 use mainstay_testkit::fake_engine::attached::ATTACHED;
-use mainstay_world::{ControlPlane, World, cluster, cluster_request, project, test_actor};
+use mainstay_world::{
+    ControlPlane, World, cluster, cluster_request, kept_backup, project, test_actor,
+};
 
 pub struct Attach;
 
@@ -236,7 +237,7 @@ async fn a_backup_keeps_out_only_what_would_disturb_it() {
     let app = &control.app;
     let by = test_actor();
     world.fakes.faults.hold("engine.capture");
-    let (_, backup) = backups::create(app, &by, &shop, NewBackup::default()).await.unwrap();
+    let (_, backup) = backups::create(app, &by, &shop, kept_backup()).await.unwrap();
     world.fakes.faults.reached("engine.capture").await;
     let list = vec![AllowEntry::parse("127.0.0.0/8", "", 0).unwrap()];
     control

@@ -2,10 +2,8 @@
 
 use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
-use mainstay_control::{
-    App, ops::backups::back_up_with_stop::BackUpWithStop, requests::backups,
-    services::backups::new_backup::NewBackup,
-};
+use mainstay_api_types as dto;
+use mainstay_control::{App, ops::backups::back_up_with_stop::BackUpWithStop, requests::backups};
 use mainstay_model::{OperationId, Result, backup::BackupKind, cluster::DesiredState};
 use mainstay_operations::Operation;
 use mainstay_testkit::fake_engine::cold::COLD;
@@ -36,7 +34,7 @@ impl<S: Scenario> Scenario for Cold<S> {
 }
 
 async fn back_up(app: &App) -> Result<OperationId> {
-    let new = NewBackup { stop_nodes: true, ..NewBackup::default() };
+    let new = dto::CreateBackup { stop_nodes: true, ..kept_backup() };
     Ok(backups::create(app, &test_actor(), &cluster(app, "shop").await?, new).await?.1)
 }
 

@@ -2,15 +2,16 @@
 
 use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     ops::backups::copy_backup::CopyBackup,
     requests::{
         self,
-        backups::{copy_to_storage, groups},
+        backups::groups,
         storages::{self, NewStorage},
     },
-    services::{self, backups::new_backup::NewBackup},
+    services,
     tasks::backups::{object_lock, retry_copies},
 };
 use mainstay_drivers::storage::StorageLocation;
@@ -22,7 +23,9 @@ use mainstay_model::{
 };
 use mainstay_operations::{ExecutionStatus, Operation, OperationView};
 use mainstay_store as store;
-use mainstay_world::{ControlPlane, World, await_end, project, test_actor};
+use mainstay_world::{
+    ControlPlane, World, await_end, copy_backup, kept_backup, project, test_actor,
+};
 
 pub(crate) async fn add_second(control: &ControlPlane, region: Option<&str>) -> Result<()> {
     let place = StorageLocation::Local { path: "/srv/second".into() };
@@ -38,7 +41,8 @@ pub(crate) async fn add_second(control: &ControlPlane, region: Option<&str>) -> 
 }
 
 pub(crate) async fn into_both(control: &ControlPlane, cluster: &Cluster) -> Result<Backup> {
-    let new = NewBackup { storages: vec!["local".into(), "second".into()], ..NewBackup::default() };
+    let new =
+        dto::CreateBackup { storages: vec!["local".into(), "second".into()], ..kept_backup() };
     let (backup, id) = requests::backups::create(&control.app, &test_actor(), cluster, new).await?;
     control.await_success(&id).await?;
     services::backups::get(&control.app, &backup.id).await
@@ -67,7 +71,13 @@ async fn newest(app: &App) -> Result<Backup> {
         project: Some(project(app).await?.id),
         ..Default::default()
     };
-    let all = requests::backups::list(app, &filter, &store::Paging::new(None, None)?).await?.items;
+    let all = store::backups::list(
+        &mut *app.store.read().await?,
+        &filter,
+        &store::Paging::new(None, None)?,
+    )
+    .await?
+    .items;
     all.into_iter().next().ok_or_else(|| Error::not_found("backup", "any"))
 }
 
@@ -83,7 +93,7 @@ impl Scenario for Copy {
         partial(world, control, self.0).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        copy_to_storage::add(app, &test_actor(), &newest(app).await?, "second").await
+        copy_backup(app, &newest(app).await?, "second").await
     }
     /// It is the point of the backup, whatever was written since; and where it fails the backup is
     /// what it was.
@@ -129,9 +139,7 @@ impl Fixture {
     }
     pub(crate) async fn copy(&self, backup: &Backup, storage: &str) -> Result<OperationView> {
         let backup = self.reload(backup).await;
-        Ok(self
-            .end(&copy_to_storage::add(self.app(), &test_actor(), &backup, storage).await?)
-            .await)
+        Ok(self.end(&copy_backup(self.app(), &backup, storage).await?).await)
     }
     pub(crate) async fn assert_invariants(&self) {
         assert_eq!(self.world.violations(|_| false).await.unwrap(), Vec::<String>::new());
@@ -278,7 +286,8 @@ async fn a_storage_without_room_is_not_written_to_and_without_any_the_engine_is_
 
     faults.switch("storage.full.local", true);
     let captures = faults.visits("engine.capture");
-    let new = NewBackup { storages: vec!["local".into(), "second".into()], ..NewBackup::default() };
+    let new =
+        dto::CreateBackup { storages: vec!["local".into(), "second".into()], ..kept_backup() };
     let (backup, id) =
         requests::backups::create(fixture.app(), &test_actor(), &cluster, new).await.unwrap();
     let view = fixture.end(&id).await;
@@ -320,7 +329,7 @@ async fn no_backup_is_made_by_a_clock_that_is_behind_the_newest() {
         world.set_clock(std::sync::Arc::new(Late(finished.plus_seconds(-behind))));
         let control = world.start_control().await.unwrap();
         let (_, id) =
-            requests::backups::create(&control.app, &test_actor(), &cluster, NewBackup::default())
+            requests::backups::create(&control.app, &test_actor(), &cluster, kept_backup())
                 .await
                 .unwrap();
         let view = await_end(&control.app.runner, &id).await.unwrap();
@@ -349,7 +358,7 @@ async fn what_is_superseded_in_a_storage_is_not_made_good_for() {
 async fn dual_region_is_two_labels_or_a_refusal() {
     let fixture = Fixture::new().await;
     let cluster = fixture.control.deploy("shop", "memo", 0).await.unwrap();
-    let dual = || NewBackup { dual_region: true, ..NewBackup::default() };
+    let dual = || dto::CreateBackup { dual_region: true, ..kept_backup() };
     let refused = requests::backups::create(fixture.app(), &test_actor(), &cluster, dual())
         .await
         .unwrap_err();
@@ -372,7 +381,7 @@ async fn dual_region_is_two_labels_or_a_refusal() {
     let made = fixture.reload(&backup).await;
     let names: Vec<_> = made.copies.iter().map(|c| c.storage_name.as_str()).collect();
     assert_eq!((names, made.status), (vec!["eu-one", "us-one"], BackupStatus::Completed));
-    let named = NewBackup { storages: vec!["eu-one".into(), "eu-two".into()], ..dual() };
+    let named = dto::CreateBackup { storages: vec!["eu-one".into(), "eu-two".into()], ..dual() };
     assert_eq!(
         requests::backups::create(fixture.app(), &test_actor(), &cluster, named)
             .await
@@ -397,9 +406,10 @@ async fn a_group_backup_is_what_its_parts_are() {
     }
     let project = project(fixture.app()).await.unwrap().id;
     let names = ["shop".to_string(), "store".to_string()];
-    let group = groups::create(fixture.app(), &project, "both", &names).await.unwrap().group;
+    let group = groups::create(fixture.app(), &project, "both", &names).await.unwrap();
     fixture.world.fakes.faults.switch("storage.gone.second", true);
-    let new = NewBackup { storages: vec!["local".into(), "second".into()], ..NewBackup::default() };
+    let new =
+        dto::CreateBackup { storages: vec!["local".into(), "second".into()], ..kept_backup() };
     let (whole, id) = groups::back_up(fixture.app(), &test_actor(), &group, new).await.unwrap();
     fixture.end(&id).await;
     fixture.world.fakes.faults.switch("storage.gone.second", false);

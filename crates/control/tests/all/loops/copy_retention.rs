@@ -5,6 +5,7 @@ use crate::loops::{
     scenario::{Scenario, Shop, check_failed},
 };
 use async_trait::async_trait;
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     ops::{
@@ -13,10 +14,10 @@ use mainstay_control::{
     },
     requests::{
         self,
-        backups::{copy_to_storage, retention, schedules},
+        backups::{retention, schedules},
         storages,
     },
-    services::{self, backups::new_backup::NewBackup},
+    services,
     tasks::backups::{expire, retry_copies},
 };
 use mainstay_drivers::storage::StorageLocation;
@@ -28,7 +29,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{LockMode, Operation, OperationFilter};
 use mainstay_store as store;
-use mainstay_world::{ControlPlane, World, await_end, cluster, project, test_actor};
+use mainstay_world::{ControlPlane, World, await_end, cluster, copy_backup, project, test_actor};
 use std::sync::Arc;
 
 async fn add_second(control: &ControlPlane) -> Result<()> {
@@ -45,12 +46,12 @@ async fn add_second(control: &ControlPlane) -> Result<()> {
 }
 
 /// Kept 90 days in `second`, and 7 in `local`.
-fn week_here() -> NewBackup {
-    NewBackup {
+fn week_here() -> dto::CreateBackup {
+    dto::CreateBackup {
         storages: vec!["local".into(), "second".into()],
         retention_days: Some(90),
         copy_retention: [("local".into(), 7)].into(),
-        ..NewBackup::default()
+        ..Default::default()
     }
 }
 
@@ -231,7 +232,7 @@ async fn a_week_here_and_the_rest_elsewhere() {
     assert!(said[0].copies[&here(&all[0]).storage].contains("expired in this storage"), "{said:?}");
 
     // A user who copies it there again gets a copy that is kept as long as the backup.
-    let id = copy_to_storage::add(fixture.app(), &test_actor(), &all[0], "local").await.unwrap();
+    let id = copy_backup(fixture.app(), &all[0], "local").await.unwrap();
     let _ = await_end(&fixture.app().runner, &id).await.unwrap();
     let again = fixture.fresh(&all[0]).await;
     assert!(here(&again).is_good(), "{again:?}");
@@ -252,9 +253,7 @@ async fn what_was_announced_is_brought_back_by_hand_by_a_pin_and_where_the_other
     fixture.days(3).await;
     assert_eq!(fixture.statuses().await[..3], [BackupStatus::Deleting; 3]);
     let refused =
-        copy_to_storage::add(fixture.app(), &test_actor(), &fixture.fresh(&made[0]).await, "local")
-            .await
-            .unwrap_err();
+        copy_backup(fixture.app(), &fixture.fresh(&made[0]).await, "local").await.unwrap_err();
     assert_eq!(refused.code, "copy_deleting");
     let back = retention::undelete(fixture.app(), &made[0]).await.unwrap();
     assert!(here(&back).is_good(), "{back:?}");
@@ -329,7 +328,7 @@ async fn a_copy_that_failed_and_is_made_good_for_lapses_as_it_would_have() {
     let partial = fixture.back_up().await;
     fixture.world.fakes.faults.switch("storage.gone.local", false);
     assert_eq!(partial.status, BackupStatus::Partial);
-    let id = copy_to_storage::add(fixture.app(), &test_actor(), &partial, "local").await.unwrap();
+    let id = copy_backup(fixture.app(), &partial, "local").await.unwrap();
     let _ = await_end(&fixture.app().runner, &id).await.unwrap();
     let whole = fixture.fresh(&partial).await;
     assert_eq!(
@@ -350,31 +349,32 @@ async fn a_copy_that_failed_and_is_made_good_for_lapses_as_it_would_have() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_schedule_says_it_and_what_no_longer_says_something_goes() {
     let fixture = Fixture::new().await;
-    let both = schedules::SetSchedule {
+    let both = dto::SetSchedule {
         storages: Some(vec!["local".into(), "second".into()]),
         retention: Some(Retention::from_days(90)),
         copy_retention: Some([("local".into(), 7)].into()),
         ..Default::default()
     };
     let set = schedules::set(fixture.app(), &fixture.shop, both).await.unwrap();
+    let set = schedules::view(fixture.app(), &set).await.unwrap();
     assert_eq!(set.copy_retention, [("local".to_string(), 7)].into());
-    let change = async |request: schedules::SetSchedule| {
+    let change = async |request: dto::SetSchedule| {
         schedules::set(fixture.app(), &fixture.shop, request).await.unwrap().copy_retention
     };
-    let longer = schedules::SetSchedule { retention_days: Some(30), ..Default::default() };
+    let longer = dto::SetSchedule { retention_days: Some(30), ..Default::default() };
     assert_eq!(change(longer).await.len(), 1, "what is left out stays");
     let mut tx = fixture.app().store.begin_write().await.unwrap();
     let schedule = store::schedules::of_cluster(&mut tx, &fixture.shop.id).await.unwrap().remove(0);
     drop(tx);
     assert_eq!(schedule.copy_retention.values().collect::<Vec<_>>(), [&7]);
-    let shorter = schedules::SetSchedule { retention_days: Some(5), ..Default::default() };
+    let shorter = dto::SetSchedule { retention_days: Some(5), ..Default::default() };
     assert!(change(shorter).await.is_empty(), "the backups do not stay as long as that");
-    let again = schedules::SetSchedule {
+    let again = dto::SetSchedule {
         copy_retention: Some([("local".into(), 2)].into()),
         ..Default::default()
     };
     assert_eq!(change(again).await.len(), 1);
     let elsewhere =
-        schedules::SetSchedule { storages: Some(vec!["second".into()]), ..Default::default() };
+        dto::SetSchedule { storages: Some(vec!["second".into()]), ..Default::default() };
     assert!(change(elsewhere).await.is_empty());
 }

@@ -5,21 +5,18 @@ mod drills;
 
 use crate::loops::scenario::Shop;
 use async_trait::async_trait;
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     requests::{
         self,
-        backups::{
-            assertions::{self, AssertionRequest},
-            restore_tests, retention,
-            schedules::{self, SetSchedule},
-        },
+        backups::{assertions, restore_tests, retention, schedules},
         clusters::{self, Deletion},
         nodes::{self, Promotion},
         restores::{self, RestoreRequest},
         storages::{self, NewStorage},
     },
-    services::{self, backups::new_backup::NewBackup, monitoring::probe},
+    services::{self, monitoring::probe},
     tasks::clusters::keep_running,
 };
 use mainstay_drivers::{runtime::InstanceId, storage::StorageLocation};
@@ -36,7 +33,9 @@ use mainstay_operations::{
 };
 use mainstay_store::Paging;
 use mainstay_testkit::FakeWorld;
-use mainstay_world::{ControlPlane, World, await_end, fast_retries, project, test_actor, topology};
+use mainstay_world::{
+    ControlPlane, World, await_end, fast_retries, kept_backup, project, test_actor, topology,
+};
 use std::sync::Arc;
 
 /// A pair with a row and a backup.
@@ -137,10 +136,10 @@ async fn add_second(fixture: &Fixture) {
 /// The cluster's backups go to `local` and, by another schedule, to `second`.
 async fn scheduled_into_both(fixture: &Fixture) {
     add_second(fixture).await;
-    let request = SetSchedule {
+    let request = dto::SetSchedule {
         name: Some("elsewhere".into()),
         storages: Some(vec!["second".into()]),
-        ..SetSchedule::default()
+        ..dto::SetSchedule::default()
     };
     schedules::set(fixture.app(), &fixture.cluster, request).await.unwrap();
 }
@@ -217,7 +216,7 @@ async fn a_storage_that_does_not_answer_is_done_without() {
     for (times, status) in [(2, BackupStatus::Completed), (5, BackupStatus::Partial)] {
         fixture.world.fakes.faults.fail("storage.put", times, unavailable());
         let new =
-            NewBackup { storages: vec!["local".into(), "second".into()], ..NewBackup::default() };
+            dto::CreateBackup { storages: vec!["local".into(), "second".into()], ..kept_backup() };
         let (backup, id) =
             requests::backups::create(fixture.app(), &test_actor(), &fixture.cluster, new)
                 .await
@@ -525,14 +524,10 @@ async fn a_replica_that_cannot_bear_it_is_left_alone() {
         1,
         Error::unavailable(ErrorCode::SourceBehind, "it is too far behind"),
     );
-    let (backup, id) = requests::backups::create(
-        fixture.app(),
-        &test_actor(),
-        &fixture.cluster,
-        NewBackup::default(),
-    )
-    .await
-    .unwrap();
+    let (backup, id) =
+        requests::backups::create(fixture.app(), &test_actor(), &fixture.cluster, kept_backup())
+            .await
+            .unwrap();
     assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Succeeded);
     let made = fixture.reload(&backup).await;
     assert!(made.is_good(), "{made:?}");
@@ -556,14 +551,10 @@ async fn what_is_stuck_is_tried_three_times() {
         9,
         Error::unavailable(ErrorCode::StorageStuck, "nothing moved for 15 minutes"),
     );
-    let (backup, id) = requests::backups::create(
-        &control.app,
-        &test_actor(),
-        &fixture.cluster,
-        NewBackup::default(),
-    )
-    .await
-    .unwrap();
+    let (backup, id) =
+        requests::backups::create(&control.app, &test_actor(), &fixture.cluster, kept_backup())
+            .await
+            .unwrap();
     let view = await_end(&control.app.runner, &id).await.unwrap();
     assert_eq!(
         (view.status, fixture.world.fakes.faults.visits("storage.put") - before),

@@ -3,16 +3,19 @@
 
 use crate::loops::scenario::{Scenario, check_failed};
 use async_trait::async_trait;
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     ops::{backups::back_up_group::BackUpGroup, restores::restore_group::RestoreGroup},
-    requests::backups::groups::{self, GroupRestoreTarget},
-    services::backups::{group_backups, new_backup::NewBackup},
+    requests::backups::{group_restores, groups},
+    services::backups::group_backups,
 };
 use mainstay_model::{OperationId, Result, backup::BackupKind, group::GroupBackupStatus};
 use mainstay_operations::Operation;
 use mainstay_store::Paging;
-use mainstay_world::{Ack, ControlPlane, World, project, test_actor, topology};
+use mainstay_world::{
+    Ack, ControlPlane, World, call, kept_backup, project, start, test_actor, topology,
+};
 
 const MEMBERS: [(&str, &str); 2] = [("shop", "memo"), ("store", "ledger")];
 
@@ -32,7 +35,7 @@ async fn open(world: &World, control: &ControlPlane) -> Result<()> {
 
 async fn back_up(app: &App) -> Result<OperationId> {
     let group = groups::resolve(app, &project(app).await?.id, "both").await?;
-    Ok(groups::back_up(app, &test_actor(), &group, NewBackup::default()).await?.1)
+    Ok(groups::back_up(app, &test_actor(), &group, kept_backup()).await?.1)
 }
 
 async fn newest(app: &App) -> Result<group_backups::GroupBackupView> {
@@ -93,11 +96,10 @@ impl Scenario for Restore {
         Ok(())
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        let from = newest(app).await?;
-        let project = project(app).await?.id;
-        let plans =
-            groups::plan_restore(app, &project, &from, &GroupRestoreTarget::Members).await?;
-        groups::restore(app, &test_actor(), &from, plans).await
+        let from = newest(app).await?.whole.id.to_string();
+        let confirm = Some("both".into());
+        let request = dto::RestoreGroup { in_place: true, new_suffix: None, confirm };
+        start(group_restores::restore_group(call(app).await?, from, request)).await
     }
     fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::PreRestore)

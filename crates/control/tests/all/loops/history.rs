@@ -6,13 +6,13 @@ use mainstay_control::{
         backups::{self, groups},
         clusters,
     },
-    services::{self, backups::new_backup::NewBackup},
+    services,
     tasks::monitoring::history::{self, KEPT_DAYS, KEPT_OPERATIONS},
 };
 use mainstay_model::{OperationId, OptionalExtension};
 use mainstay_operations::ExecutionStatus;
 use mainstay_store as store;
-use mainstay_world::test_actor;
+use mainstay_world::{kept_backup, test_actor};
 
 async fn rows(fixture: &Fixture, table: &str) -> i64 {
     sqlx::query_scalar(sqlx::AssertSqlSafe(format!("SELECT count(*) FROM {table}")))
@@ -47,9 +47,7 @@ async fn operations_are_deleted_unless_an_active_one_may_need_them() {
     let fixture = set_up().await;
     fixture.world.fakes.faults.hold("engine.capture");
     let (_, backup) =
-        backups::create(fixture.app(), &test_actor(), &fixture.shop, NewBackup::default())
-            .await
-            .unwrap();
+        backups::create(fixture.app(), &test_actor(), &fixture.shop, kept_backup()).await.unwrap();
     fixture.world.fakes.faults.reached("engine.capture").await;
     let oldest = add_operations(&fixture, 1000).await;
     prune_after(&fixture, KEPT_DAYS + 1).await;
@@ -80,10 +78,9 @@ async fn a_group_backup_is_listed_as_long_as_it_has_a_part() {
         &["shop".into(), "store".into()],
     )
     .await
-    .unwrap()
-    .group;
+    .unwrap();
     let (whole, id) =
-        groups::back_up(fixture.app(), &test_actor(), &group, NewBackup::default()).await.unwrap();
+        groups::back_up(fixture.app(), &test_actor(), &group, kept_backup()).await.unwrap();
     fixture.control.await_success(&id).await.unwrap();
     fixture.await_idle().await;
     for part in &whole.parts {

@@ -1,7 +1,7 @@
 //! The last writes leave the machine: at a stop, and after an outage of a storage or of Mainstay.
 
+use mainstay_api_types as dto;
 use mainstay_control::requests::{
-    backups::pitr,
     clusters,
     storages::{self, NewStorage},
 };
@@ -39,9 +39,9 @@ async fn shop(world: &World, control: &ControlPlane, has_pitr: bool) -> (Cluster
 
 async fn set_pitr(control: &ControlPlane, on: bool) {
     let shop = cluster(&control.app, "shop").await.unwrap();
-    let wanted = pitr::PitrRequest { on, ..pitr::PitrRequest::default() };
+    let wanted = dto::SetPointInTime { on, ..dto::SetPointInTime::default() };
     control
-        .await_success(&pitr::set(&control.app, &test_actor(), &shop, &wanted).await.unwrap())
+        .await_success(&mainstay_world::set_pitr(&control.app, &shop, &wanted).await.unwrap())
         .await
         .unwrap();
 }

@@ -3,6 +3,7 @@
 //! the last good backup is intact.
 
 use crate::loops::retention_fixture::{DAY, Fixture, HOUR, SeededRandom, set_up};
+use mainstay_api_types as dto;
 use mainstay_control::{
     requests::{
         self,
@@ -10,11 +11,7 @@ use mainstay_control::{
         clusters,
         restores::recycle_bin,
     },
-    services::{
-        self,
-        backups::{group_backups, new_backup::NewBackup},
-        storages::repositories,
-    },
+    services::{self, backups::group_backups, storages::repositories},
     tasks::storages::undeletable,
 };
 use mainstay_model::{
@@ -24,7 +21,7 @@ use mainstay_model::{
 };
 use mainstay_operations::ExecutionStatus;
 use mainstay_store as store;
-use mainstay_world::{project, test_actor};
+use mainstay_world::{call, project, test_actor};
 
 #[tokio::test]
 async fn four_months_of_backups() {
@@ -228,7 +225,7 @@ async fn by_hand_the_newest_completed_count() {
                 Error::failed("broken".into(), "it is broken"),
             );
         }
-        let new = NewBackup { by_policy: true, retention_days: Some(7), ..NewBackup::default() };
+        let new = dto::CreateBackup::default();
         let (_, id) = requests::backups::create(fixture.app(), &test_actor(), &fixture.shop, new)
             .await
             .unwrap();
@@ -264,10 +261,10 @@ async fn group_of(
     }
     let project = project(fixture.app()).await.unwrap().id;
     let names = ["shop".to_string(), "store".to_string()];
-    let group = groups::create(fixture.app(), &project, "both", &names).await.unwrap().group;
+    let group = groups::create(fixture.app(), &project, "both", &names).await.unwrap();
     let mut made = vec![];
     for _ in 0..times {
-        let new = NewBackup { retention_days: Some(kept_days), ..NewBackup::default() };
+        let new = dto::CreateBackup { retention_days: Some(kept_days), ..Default::default() };
         let (whole, id) = groups::back_up(fixture.app(), &test_actor(), &group, new).await.unwrap();
         fixture.control.await_success(&id).await.unwrap();
         made.push(
@@ -335,7 +332,9 @@ async fn the_parts_of_a_group_backup_stay_and_go_together() {
         groups::resolve_backup(fixture.app(), &made[0].whole.project, made[0].whole.id.as_str())
             .await
             .unwrap();
-    groups::set_pinned(fixture.app(), &whole, false).await.unwrap();
+    groups::unpin_group_backup(call(fixture.app()).await.unwrap(), whole.whole.id.to_string())
+        .await
+        .unwrap();
     for _ in 0..4 {
         fixture.clock.advance(40 * HOUR);
         fixture.run_expiry().await;

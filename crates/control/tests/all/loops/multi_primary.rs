@@ -9,6 +9,7 @@ use crate::loops::{
     scenario::Scenario,
 };
 use async_trait::async_trait;
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     requests::{backups::pitr, clusters, nodes},
@@ -233,7 +234,7 @@ async fn what_does_not_apply_says_what_to_do() {
     .unwrap_err();
     assert!(refused.code == "multi_primary", "{refused}");
     assert!(refused.message.contains("`mainstay node remove shop NODE`"), "{refused}");
-    let wanted = pitr::PitrRequest { on: true, ..pitr::PitrRequest::default() };
+    let wanted = dto::SetPointInTime { on: true, ..dto::SetPointInTime::default() };
     assert_eq!(
         pitr::resolve_config(fixture.app(), &fixture.shop, &wanted).await.unwrap_err().code,
         "no_point_in_time"

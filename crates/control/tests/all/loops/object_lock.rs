@@ -1,9 +1,10 @@
 //! Object lock: which backups and parts of the WAL archive are locked, for how long, and when locks
 //! are extended.
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     requests::{self, restores::rehearsals::appendix},
-    services::{self, backups::new_backup::NewBackup},
+    services,
     tasks::backups::{archive_wal, object_lock, self_backup},
 };
 use mainstay_model::{
@@ -15,7 +16,7 @@ use mainstay_model::{
 };
 use mainstay_operations::Clock;
 use mainstay_store as store;
-use mainstay_world::{ControlPlane, World, project, test_actor};
+use mainstay_world::{ControlPlane, World, kept_backup, project, test_actor};
 use std::sync::{
     Arc,
     atomic::{AtomicI64, Ordering},
@@ -69,7 +70,7 @@ impl Fixture {
         self.clock.0.fetch_add(hours * HOUR, Ordering::SeqCst);
     }
 
-    async fn back_up(&self, new: NewBackup) -> Backup {
+    async fn back_up(&self, new: dto::CreateBackup) -> Backup {
         let (backup, id) =
             requests::backups::create(self.app(), &test_actor(), &self.cluster, new).await.unwrap();
         self.control.await_success(&id).await.unwrap();
@@ -78,7 +79,7 @@ impl Fixture {
 
     /// One of which the newest three are kept, and no day is said.
     async fn back_up_counted(&self) -> Backup {
-        let backup = self.back_up(NewBackup::default()).await;
+        let backup = self.back_up(kept_backup()).await;
         let mut tx = self.app().store.begin_write().await.unwrap();
         let fresh = store::backups::get(&mut tx, &backup.id).await.unwrap();
         let retention = Some(Retention { keep_last: Some(3), ..Retention::default() });
@@ -106,9 +107,9 @@ impl Fixture {
 async fn what_has_a_day_is_locked_until_then_and_what_has_none_for_three_days_at_a_time() {
     let fixture = Fixture::new().await;
     let dated =
-        fixture.back_up(NewBackup { retention_days: Some(10), ..NewBackup::default() }).await;
+        fixture.back_up(dto::CreateBackup { retention_days: Some(10), ..Default::default() }).await;
     assert_eq!(fixture.run_lock_task(&dated).await, (1, Some(240)));
-    let kept = fixture.back_up(NewBackup::default()).await;
+    let kept = fixture.back_up(kept_backup()).await;
     assert_eq!(fixture.run_lock_task(&kept).await, (1, Some(72)));
     assert_eq!(fixture.run_lock_task(&kept).await, (0, Some(72)), "once is enough");
     fixture.advance_hours(35);
@@ -155,7 +156,7 @@ async fn what_only_its_lock_keeps_is_let_go() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_storage_that_does_not_lock_now_is_asked_again() {
     let fixture = Fixture::new().await;
-    let kept = fixture.back_up(NewBackup::default()).await;
+    let kept = fixture.back_up(kept_backup()).await;
     fixture.world.fakes.faults.fail(
         "storage.lock",
         1,
@@ -183,14 +184,14 @@ async fn a_rehearsals_report_counts_only_locks_that_hold() {
         row.unwrap_or_else(|| panic!("{text}")).to_string()
     };
     assert_eq!(row().await, "| default/shop | - | no backup | - | - |");
-    let first = fixture.back_up(NewBackup::default()).await;
+    let first = fixture.back_up(kept_backup()).await;
     object_lock::lock_all(app).await.unwrap();
     let locked = services::backups::get(app, &first.id).await.unwrap();
     let until = locked.locked_until(app.now()).unwrap().format_utc();
     let expected = format!("| default/shop | local | locked until {until} | 1 of 1 | - |");
     assert_eq!(row().await, expected);
 
-    fixture.back_up(NewBackup::default()).await;
+    fixture.back_up(kept_backup()).await;
     let away = mainstay_model::Error::unavailable("away".into(), "it does not answer");
     fixture.world.fakes.faults.fail("storage.lock", 1, away);
     object_lock::lock_all(app).await.unwrap();
@@ -205,7 +206,7 @@ async fn a_rehearsals_report_counts_only_locks_that_hold() {
 #[tokio::test(flavor = "multi_thread")]
 async fn parts_of_the_log_are_locked_too() {
     let fixture = Fixture::new().await;
-    let base = fixture.back_up(NewBackup::default()).await;
+    let base = fixture.back_up(kept_backup()).await;
     let base = services::backups::get(fixture.app(), &base.id).await.unwrap();
     fixture.run_lock_task(&base).await;
     let storage = base.copies[0].storage.clone();
@@ -292,12 +293,12 @@ async fn an_own_backup_stays_locked_as_long_as_any_backup() {
     copy().await;
     let (first, days) = renew().await;
     assert_eq!(days, 3);
-    fixture.back_up(NewBackup { retention_days: Some(30), ..NewBackup::default() }).await;
+    fixture.back_up(dto::CreateBackup { retention_days: Some(30), ..Default::default() }).await;
     assert_eq!(renew().await, (first.clone(), 31));
     for _ in 0..15 {
         copy().await;
     }
-    fixture.back_up(NewBackup { retention_days: Some(60), ..NewBackup::default() }).await;
+    fixture.back_up(dto::CreateBackup { retention_days: Some(60), ..Default::default() }).await;
     assert_eq!(renew().await, (first.clone(), 61), "newer copies do not displace it");
     fixture.advance_hours(48);
     copy().await;

@@ -3,6 +3,7 @@
 
 use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     ops::{
@@ -24,15 +25,15 @@ use mainstay_operations::Operation;
 use mainstay_rpc::verbs::DeleteSnapshots;
 use mainstay_store as store;
 use mainstay_world::{
-    Ack, ControlPlane, World, cluster, cluster_request, project, test_actor, topology,
+    Ack, ControlPlane, World, cluster, cluster_request, project, set_pitr, test_actor, topology,
 };
 use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
 
-fn switched(on: bool) -> pitr::PitrRequest {
-    pitr::PitrRequest { on, ..pitr::PitrRequest::default() }
+fn switched(on: bool) -> dto::SetPointInTime {
+    dto::SetPointInTime { on, ..dto::SetPointInTime::default() }
 }
 
 /// Whether anything on the host keeps the log of the shop.
@@ -53,7 +54,7 @@ impl Scenario for On {
         self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        pitr::set(app, &test_actor(), &cluster(app, "shop").await?, &switched(true)).await
+        set_pitr(app, &cluster(app, "shop").await?, &switched(true)).await
     }
     fn kept_backup_kind(&self) -> Option<BackupKind> {
         Some(BackupKind::Scheduled)
@@ -142,12 +143,12 @@ impl Scenario for Off {
         self.0.open(world, control).await?;
         let shop = cluster(&control.app, "shop").await?;
         control
-            .await_success(&pitr::set(&control.app, &test_actor(), &shop, &switched(true)).await?)
+            .await_success(&set_pitr(&control.app, &shop, &switched(true)).await?)
             .await
             .map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        pitr::set(app, &test_actor(), &cluster(app, "shop").await?, &switched(false)).await
+        set_pitr(app, &cluster(app, "shop").await?, &switched(false)).await
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let wanted = cluster(app, "shop").await?.pitr.is_some();
@@ -197,9 +198,7 @@ impl Scenario for Moment {
     }
     async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
         let (shop, _) = self.0.open(world, control).await?;
-        control
-            .await_success(&pitr::set(&control.app, &test_actor(), &shop, &switched(true)).await?)
-            .await?;
+        control.await_success(&set_pitr(&control.app, &shop, &switched(true)).await?).await?;
         world.write(&shop, "c")?;
         stored(&control.app).await?;
         *self.2.lock().unwrap() = Some(control.app.now());
@@ -294,14 +293,9 @@ async fn a_plan_says_what_there_is_and_refuses_what_there_is_not() {
     assert_eq!(nothing.field.as_deref(), Some("backup"));
     // Another engine's log is not kept, and that is said before anything is done.
     control.deploy("notes", "memo", 0).await.unwrap();
-    let e = pitr::set(
-        &control.app,
-        &test_actor(),
-        &cluster(&control.app, "notes").await.unwrap(),
-        &switched(true),
-    )
-    .await
-    .unwrap_err();
+    let e = set_pitr(&control.app, &cluster(&control.app, "notes").await.unwrap(), &switched(true))
+        .await
+        .unwrap_err();
     assert_eq!(e.code, "no_point_in_time");
     control.close().await;
 }
@@ -464,10 +458,10 @@ async fn a_storage_stays_while_a_log_needs_it() {
     };
     let (far, _) = storages::add(&control.app, &project, new).await.unwrap();
     let to = async |name: &str| {
-        let wanted = pitr::PitrRequest { storages: vec![name.into()], ..switched(true) };
+        let wanted = dto::SetPointInTime { storages: vec![name.into()], ..switched(true) };
         let shop = cluster(&control.app, "shop").await.unwrap();
         control
-            .await_success(&pitr::set(&control.app, &test_actor(), &shop, &wanted).await.unwrap())
+            .await_success(&set_pitr(&control.app, &shop, &wanted).await.unwrap())
             .await
             .unwrap();
         archive_wal::all(&control.app).await.unwrap();

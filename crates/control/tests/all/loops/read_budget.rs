@@ -4,13 +4,14 @@ use crate::loops::{
     copies::add_second,
     retention_fixture::{DAY, Fixture, set_up},
 };
+use mainstay_api_types as dto;
 use mainstay_control::{
     plan::storages::read_budget::Reader,
     requests::{
         backups,
         storages::{self, reads, repair::repair_storage},
     },
-    services::{self, backups::new_backup::NewBackup},
+    services,
     tasks::{backups::restore_tests, storages::scrub},
 };
 use mainstay_model::{
@@ -26,9 +27,9 @@ async fn second(fixture: &Fixture) -> StorageRow {
 }
 
 async fn back_up(fixture: &Fixture, into: &[&str]) -> Backup {
-    let new = NewBackup {
+    let new = dto::CreateBackup {
         storages: into.iter().map(ToString::to_string).collect(),
-        ..NewBackup::default()
+        ..kept_backup()
     };
     let (backup, id) =
         backups::create(fixture.app(), &test_actor(), &fixture.shop, new).await.unwrap();

@@ -2,12 +2,12 @@
 
 use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     ops::storages::rekey_storage::RekeyStorage,
     requests::{
         self,
-        backups::copy_to_storage,
         people::projects,
         restores::{
             self, RestoreRequest,
@@ -15,7 +15,7 @@ use mainstay_control::{
         },
         storages::rekey::rekey_storage,
     },
-    services::{self, backups::new_backup::NewBackup},
+    services,
 };
 use mainstay_model::{
     ErrorKind, OperationId, Result,
@@ -24,7 +24,9 @@ use mainstay_model::{
 };
 use mainstay_operations::Operation;
 use mainstay_store::{self as store, storages::StorageRow};
-use mainstay_world::{ControlPlane, World, call, cluster, project, start, test_actor};
+use mainstay_world::{
+    ControlPlane, World, call, cluster, copy_backup, kept_backup, project, start, test_actor,
+};
 
 async fn storage_named(app: &App, name: &str) -> Result<StorageRow> {
     services::storages::resolve(app, &project(app).await?.id, name).await
@@ -161,17 +163,14 @@ async fn old_backups_and_new_ones_lie_beside_each_other_and_both_come_back() {
 #[tokio::test]
 async fn nothing_new_goes_to_the_old_repositories_and_they_go_when_they_are_empty() {
     let (fixture, new) = Fixture::rekeyed().await;
-    let into = NewBackup { storages: vec!["local-edition-1".into()], ..NewBackup::default() };
+    let into = dto::CreateBackup { storages: vec!["local-edition-1".into()], ..kept_backup() };
     let e = requests::backups::create(fixture.app(), &test_actor(), &fixture.shop, into)
         .await
         .unwrap_err();
     assert!(e.code == "storage_rekeyed", "{e:?}");
     assert!(e.message.contains("new backups go to local"), "{e:?}");
     assert_eq!(
-        copy_to_storage::add(fixture.app(), &test_actor(), &new, "local-edition-1")
-            .await
-            .unwrap_err()
-            .code,
+        copy_backup(fixture.app(), &new, "local-edition-1").await.unwrap_err().code,
         "storage_rekeyed"
     );
     let old = storage_named(fixture.app(), "local-edition-1").await.unwrap();
@@ -206,9 +205,7 @@ async fn what_is_under_way_ends_where_it_began() {
     let shop = control.deploy("shop", "memo", 0).await.unwrap();
     world.fakes.faults.switch("storage.stalls.local", true);
     let (backup, making) =
-        requests::backups::create(&control.app, &test_actor(), &shop, NewBackup::default())
-            .await
-            .unwrap();
+        requests::backups::create(&control.app, &test_actor(), &shop, kept_backup()).await.unwrap();
     let id = start(rekey_storage(call(&control.app).await.unwrap(), "local".into())).await.unwrap();
     control.await_success(&id).await.unwrap();
     world.fakes.faults.switch("storage.stalls.local", false);

@@ -18,7 +18,6 @@ use mainstay_control::{
         nodes,
         restores::{self, RestoreRequest},
     },
-    services::backups::new_backup::NewBackup,
     tasks::clusters::keep_running,
 };
 use mainstay_model::{
@@ -28,8 +27,8 @@ use mainstay_model::{
 };
 use mainstay_testkit::fake_engine::voters::VOTES;
 use mainstay_world::{
-    ControlPlane, Saved, World, add_node, await_end, cluster, cluster_request, project, test_actor,
-    topology,
+    ControlPlane, Saved, World, add_node, await_end, cluster, cluster_request, kept_backup,
+    project, test_actor, topology,
 };
 use operator::Operator;
 use std::{sync::Arc, time::Duration};
@@ -241,7 +240,7 @@ async fn request(
         RESYNC => nodes::resync(app, by, shop, &["shop-2".into()], Some("shop")).await,
         4 => add_node(app, shop).await,
         REMOVE => nodes::remove(app, by, shop, "shop-2", Some("shop-2")).await,
-        6 => requests::backups::create(app, by, shop, NewBackup::default()).await.map(|(_, id)| id),
+        6 => requests::backups::create(app, by, shop, kept_backup()).await.map(|(_, id)| id),
         7 | 8 => restore(app, shop, backup, choice == 8).await,
         9 => nodes::reboot(app, by, shop, "shop-1").await,
         _ => return None,

@@ -5,7 +5,7 @@ use mainstay_control::{
         self,
         backups::{self, retention},
     },
-    services::{self, backups::new_backup::NewBackup},
+    services,
     tasks::backups::{expire, overdue},
 };
 use mainstay_model::{
@@ -17,7 +17,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{Clock, ExecutionStatus, OperationFilter};
 use mainstay_store as store;
-use mainstay_world::{ControlPlane, World, test_actor};
+use mainstay_world::{ControlPlane, World, kept_backup, test_actor};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -98,9 +98,7 @@ impl Fixture {
     /// Takes a manual backup, and turns it into a scheduled one with these rules.
     pub async fn scheduled_backup(&mut self, rules: &Retention) -> Backup {
         let (backup, id) =
-            backups::create(self.app(), &test_actor(), &self.shop, NewBackup::default())
-                .await
-                .unwrap();
+            backups::create(self.app(), &test_actor(), &self.shop, kept_backup()).await.unwrap();
         let _ = mainstay_world::await_end(&self.app().runner, &id).await.unwrap();
         let mut tx = self.app().store.begin_write().await.unwrap();
         let mut row = store::backups::get(&mut tx, &backup.id).await.unwrap();

@@ -20,7 +20,7 @@ use mainstay_model::{
 use mainstay_operations::OperationFilter;
 use mainstay_store as store;
 use mainstay_testkit::fake_engine::failures::DAMAGED_PAGE;
-use mainstay_world::{ControlPlane, World, cluster, test_actor, topology};
+use mainstay_world::{ControlPlane, World, call, cluster, test_actor, topology};
 use std::path::PathBuf;
 
 /// The file that gives the node a damaged page.
@@ -116,7 +116,9 @@ async fn what_is_copied_from_an_unverified_primary_is_marked() {
     assert_eq!(verify(&control).await, NodeStatus::Verifying, "no node is left to compare it with");
     let open = store::alerts::all_open(&mut app.store.read().await.unwrap()).await.unwrap();
     let alert = open.iter().find(|alert| alert.condition.kind == AlertKind::DataUnverified);
-    alerts::acknowledge(app, &test_actor(), alert.unwrap()).await.unwrap();
+    alerts::acknowledge_alert(call(app).await.unwrap(), alert.unwrap().id.to_string())
+        .await
+        .unwrap();
     assert_eq!(verify(&control).await, NodeStatus::Running);
     control.close().await;
 }

@@ -14,7 +14,6 @@ use mainstay_control::{
         nodes,
         restores::{self, RestoreRequest},
     },
-    services::backups::new_backup::NewBackup,
 };
 use mainstay_model::{
     AllowEntry, ClusterId, Error, ErrorKind, OperationId, Result, Time,
@@ -27,8 +26,8 @@ use mainstay_operations::{
 };
 use mainstay_store::{Paging, restores::RestoreFilter};
 use mainstay_world::{
-    Ack, ControlPlane, World, add_node, cluster_request, fast_retries, project, test_actor,
-    topology,
+    Ack, ControlPlane, World, add_node, cluster_request, fast_retries, kept_backup, project,
+    test_actor, topology,
 };
 use std::{
     collections::BTreeMap,
@@ -276,7 +275,7 @@ impl Soak {
         let names: Vec<String> = shop.nodes.iter().map(|n| n.name.clone()).collect();
         let node = self.random.choose(&names).unwrap_or_default();
         match verb {
-            "back_up" => Ok(backups::create(app, &by, cluster, NewBackup::default()).await?.1),
+            "back_up" => Ok(backups::create(app, &by, cluster, kept_backup()).await?.1),
             "stop" => clusters::stop(app, &by, cluster).await,
             "start" => clusters::start(app, &by, cluster).await,
             "restart" => clusters::restart(app, &by, cluster).await,

@@ -4,10 +4,11 @@ use crate::loops::{
     copies::{add_second, into_both},
     retention_fixture::{DAY, Fixture, HOUR, set_up},
 };
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     requests::{
-        backups::{self, pitr},
+        backups,
         storages::{self, contents},
     },
     services::{self, backups::self_backup_timing, storages::repositories},
@@ -28,7 +29,7 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::CopySnapshot;
 use mainstay_store::{self as store, storages::StorageRow};
-use mainstay_world::{World, project, test_actor};
+use mainstay_world::{World, project, set_pitr, test_actor};
 use std::sync::atomic::Ordering;
 
 async fn row(fixture: &Fixture, name: &str) -> StorageRow {
@@ -192,8 +193,8 @@ async fn parts_of_the_wal_archive_are_listed_and_withdrawn() {
     let app = &control.app;
     world.clients.set_idle(true);
     let shop = control.deploy("shop", "ledger", 0).await.unwrap();
-    let on = pitr::PitrRequest { on: true, ..pitr::PitrRequest::default() };
-    control.await_success(&pitr::set(app, &test_actor(), &shop, &on).await.unwrap()).await.unwrap();
+    let on = dto::SetPointInTime { on: true, ..dto::SetPointInTime::default() };
+    control.await_success(&set_pitr(app, &shop, &on).await.unwrap()).await.unwrap();
     world.write(&shop, "a").unwrap();
     let parts =
         async || store::wal::parts(&mut app.store.read().await.unwrap(), &shop.id).await.unwrap();

@@ -4,12 +4,13 @@ use crate::loops::{
     copies::{add_second, into_both},
     retention_fixture::{Fixture, set_up},
 };
+use mainstay_api_types as dto;
 use mainstay_control::{
     requests::{
         backups,
         storages::{self, health},
     },
-    services::{self, backups::new_backup::NewBackup},
+    services,
     tasks::{backups::object_lock, storages::check_storages},
 };
 use mainstay_model::{
@@ -60,7 +61,7 @@ async fn a_missing_copy_shows_until_a_backup_is_stored() {
 async fn a_failed_backup_causes_checks_until_the_storage_is_back() {
     let fixture = with_second().await;
     fixture.world.fakes.faults.switch("storage.breaks.second", true);
-    let new = NewBackup { storages: vec!["second".into()], ..NewBackup::default() };
+    let new = dto::CreateBackup { storages: vec!["second".into()], ..kept_backup() };
     let (_, id) = backups::create(fixture.app(), &test_actor(), &fixture.shop, new).await.unwrap();
     await_end(&fixture.app().runner, &id).await.unwrap();
     for (is_down, failed) in [(true, vec!["reach"]), (false, vec![])] {

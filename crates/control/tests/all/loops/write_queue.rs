@@ -3,13 +3,13 @@
 use mainstay_control::{
     App,
     requests::{self, backups},
-    services::{self, backups::new_backup::NewBackup},
+    services,
 };
 use mainstay_model::{
     OperationId, backup::BackupStatus, cluster::Cluster, storage_limits::StorageLimits,
 };
 use mainstay_operations::{ExecutionStatus, RunnerOptions};
-use mainstay_world::{ControlPlane, World, fast_retries, project, test_actor};
+use mainstay_world::{ControlPlane, World, fast_retries, kept_backup, project, test_actor};
 use std::time::Duration;
 
 const MANY: usize = 6;
@@ -48,9 +48,8 @@ async fn set_up() -> (Fixture, ControlPlane) {
 async fn start_backups(fixture: &Fixture, control: &ControlPlane) -> Vec<OperationId> {
     let mut all = vec![];
     for cluster in &fixture.clusters {
-        let (_, id) = backups::create(&control.app, &test_actor(), cluster, NewBackup::default())
-            .await
-            .unwrap();
+        let (_, id) =
+            backups::create(&control.app, &test_actor(), cluster, kept_backup()).await.unwrap();
         // Ids of the same millisecond sort as they please.
         tokio::time::sleep(Duration::from_millis(3)).await;
         // Nobody stands before the place is taken, and whoever comes first has it.

@@ -5,12 +5,10 @@
 //! change their clocks.
 
 use crate::loops::retention_fixture::{HOUR, ManualClock, SeededRandom};
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
-    requests::backups::{
-        retention,
-        schedules::{self, SetSchedule},
-    },
+    requests::backups::{retention, schedules},
     tasks::backups::{expire, schedule},
 };
 use mainstay_model::{
@@ -70,12 +68,12 @@ async fn begin() -> Year {
             _ => Retention::from_days(1),
         };
         let timing = Timing::new(Timing::every_day(), [*hour].into(), zone).unwrap();
-        let request = SetSchedule {
-            days: Some(timing.days.clone()),
-            times: Some(schedules::ScheduleTimes::All(timing.times())),
+        let request = dto::SetSchedule {
+            days: Some(timing.days.iter().copied().collect()),
+            times: Some(timing.times().into_iter().collect()),
             time_zone: Some(timing.time_zone.clone()),
             retention: Some(rules),
-            ..SetSchedule::default()
+            ..dto::SetSchedule::default()
         };
         schedules::set(&control.app, &cluster, request).await.unwrap();
         clusters.push(cluster);

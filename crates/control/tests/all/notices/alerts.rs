@@ -1,6 +1,7 @@
 //! Raising and resolving alerts, and the watchdog for overdue backups.
 
 use super::*;
+use mainstay_api_types as dto;
 use mainstay_control::{
     requests::{self, backups::schedules},
     services,
@@ -14,11 +15,11 @@ use mainstay_model::{
     schedule::{RunStatus, ScheduleRun, Timing},
 };
 use mainstay_store::{self as store, Paging, alerts::AlertFilter};
-use mainstay_world::{World, test_actor};
+use mainstay_world::{World, call};
 
 async fn all(app: &App, open: Option<bool>) -> Vec<Alert> {
-    requests::monitoring::alerts::list(
-        app,
+    store::alerts::list(
+        &mut app.store.read().await.unwrap(),
         &AlertFilter { open, ..AlertFilter::default() },
         &Paging::default(),
     )
@@ -82,16 +83,13 @@ async fn a_condition_is_one_alert_however_often_it_is_seen() {
     assert_eq!((open.len(), open[0].condition.sentence.as_str()), (1, "it is away"));
     // Told under its own switch, once.
     assert_eq!(delivered_kinds(&world, &control, "ops").await, [NotificationKind::StorageUnwell]);
-    let seen = requests::monitoring::alerts::acknowledge(&control.app, &test_actor(), &open[0])
-        .await
-        .unwrap();
+    let acknowledge = async || {
+        let call = call(&control.app).await.unwrap();
+        requests::monitoring::alerts::acknowledge_alert(call, open[0].id.to_string()).await.unwrap()
+    };
+    let seen = acknowledge().await;
     assert_eq!(seen.acknowledged_by.as_deref(), Some("token:test"));
-    assert_eq!(
-        requests::monitoring::alerts::acknowledge(&control.app, &test_actor(), &open[0])
-            .await
-            .unwrap(),
-        seen
-    );
+    assert_eq!(serde_json::json!(acknowledge().await), serde_json::json!(seen));
     services::monitoring::alerts::settle(
         &control.app,
         &kinds,
@@ -123,14 +121,14 @@ async fn a_condition_is_one_alert_however_often_it_is_seen() {
 
 /// An hourly schedule of the cluster that has been there for a day.
 async fn hourly(control: &ControlPlane, cluster: &Cluster) -> ScheduleId {
-    let request = schedules::SetSchedule {
+    let request = dto::SetSchedule {
         name: Some("hourly".into()),
-        days: Some(Timing::every_day()),
-        times: Some(schedules::ScheduleTimes::Hours(Timing::every_hour())),
+        every_day: true,
+        every_hour: true,
         time_zone: Some("UTC".into()),
         ..Default::default()
     };
-    let mut schedule = schedules::set(&control.app, cluster, request).await.unwrap().schedule;
+    let mut schedule = schedules::set(&control.app, cluster, request).await.unwrap();
     let mut tx = control.app.store.begin_write().await.unwrap();
     schedule.created_at = control.app.now().plus_days(-1);
     store::schedules::update(&mut tx, &schedule).await.unwrap();

@@ -1,21 +1,21 @@
 //! From the end of an operation to the delivered notification.
 
 use super::*;
+use mainstay_api_types as dto;
 use mainstay_control::{
     requests::{
         self,
         clusters::{Deletion, test_copies},
-        monitoring::notifiers::NotifierChange,
         nodes,
         restores::{self, recycle_bin},
     },
-    services::{self, backups::new_backup},
+    services,
     tasks::monitoring::deliver,
 };
 use mainstay_model::{ErrorCode, ErrorKind, backup::BackupStatus};
 use mainstay_store as store;
 use mainstay_testkit::{NotifierBehavior, eventually, saw};
-use mainstay_world::{World, call, start, test_actor};
+use mainstay_world::{World, call, kept_backup, start, test_actor};
 use std::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -60,14 +60,10 @@ async fn a_backup_that_fails_is_told_with_its_reason() {
         1,
         mainstay_model::Error::failed(ErrorCode::NoSpace, "the disk is full"),
     );
-    let (backup, id) = requests::backups::create(
-        &control.app,
-        &test_actor(),
-        &cluster,
-        new_backup::NewBackup::default(),
-    )
-    .await
-    .unwrap();
+    let (backup, id) =
+        requests::backups::create(&control.app, &test_actor(), &cluster, kept_backup())
+            .await
+            .unwrap();
     assert!(control.await_success(&id).await.is_err());
     assert_eq!(
         services::backups::get(&control.app, &backup.id).await.unwrap().status,
@@ -107,7 +103,9 @@ async fn a_refused_recipient_is_reported_to_the_others_and_holds_nothing_up() {
 
     world.notifiers.set_behavior(NotifierBehavior::RefusesOne);
     notifiers::test(&control.app, &row).await.unwrap();
-    notifiers::remove(&control.app, &row).await.unwrap();
+    notifiers::remove_notifier(call(&control.app).await.unwrap(), row.id.to_string())
+        .await
+        .unwrap();
     assert!(open_alerts().await.is_empty());
     control.close().await;
 }
@@ -249,7 +247,7 @@ async fn a_dead_notifier_delays_nobody() {
         })
         .await;
     }
-    assert_eq!(view(&control.app, &hanging).await.counts.pending, 3);
+    assert_eq!(view(&control.app, &hanging).await.pending, 3);
     shutdown.cancel();
     task.await.unwrap();
     control.close().await;
@@ -270,7 +268,7 @@ async fn what_was_committed_is_delivered_after_a_death() {
     let dying = tokio::spawn(deliver::run(control.app.clone(), CancellationToken::new()));
     eventually("it is sent", async || !saw(world.notifiers.sent("ops")).is_empty()).await;
     dying.abort();
-    assert_eq!(view(&control.app, &ops).await.counts.pending, 1);
+    assert_eq!(view(&control.app, &ops).await.pending, 1);
     control.close().await;
     let control = world.start_control().await.unwrap();
     world.notifiers.set_behavior(NotifierBehavior::Healthy);
@@ -282,7 +280,7 @@ async fn what_was_committed_is_delivered_after_a_death() {
     assert!(ids[0] == ids[1], "{ids:?}");
     control.deliver().await.unwrap();
     assert_eq!(world.notifiers.sent("ops").len(), 2, "and never again");
-    assert_eq!(view(&control.app, &ops).await.counts.pending, 0);
+    assert_eq!(view(&control.app, &ops).await.pending, 0);
     control.close().await;
 }
 
@@ -296,18 +294,24 @@ async fn a_refused_message_is_given_up_visibly_and_makes_way() {
     control.back_up(&cluster).await.unwrap();
     for tries in 1..=5u32 {
         // Nothing happens before its time; a change makes it try at once.
-        notifiers::set(&control.app, &proud, NotifierChange::default()).await.unwrap();
+        notifiers::set_notifier(
+            call(&control.app).await.unwrap(),
+            proud.id.to_string(),
+            dto::PatchNotifier::default(),
+        )
+        .await
+        .unwrap();
         control.deliver().await.unwrap();
         control.deliver().await.unwrap();
         let v = view(&control.app, &proud).await;
         assert_eq!(
-            (v.undelivered[0].tries, v.row.failing.as_ref().map(|f| f.failures)),
+            (v.undelivered[0].tries, failures(&control.app, &proud).await),
             (tries, Some(tries))
         );
-        assert_eq!(v.counts.dead, i64::from(tries == 5));
+        assert_eq!(v.dead, i64::from(tries == 5));
     }
     let v = view(&control.app, &proud).await;
-    assert_eq!((v.counts.pending, v.counts.dead), (0, 1));
+    assert_eq!((v.pending, v.dead), (0, 1));
     assert_eq!(v.undelivered[0].error.as_deref(), Some("it does not want that"));
     // Others are told that it does not work, once.
     assert_eq!(delivered_kinds(&world, &control, "other").await, [NotificationKind::AlertRaised]);
@@ -319,12 +323,15 @@ async fn a_refused_message_is_given_up_visibly_and_makes_way() {
         1,
         "the next one has its own tries"
     );
-    notifiers::remove(&control.app, &proud).await.unwrap();
+    notifiers::remove_notifier(call(&control.app).await.unwrap(), proud.id.to_string())
+        .await
+        .unwrap();
     assert_eq!(
         delivered_kinds(&world, &control, "other").await,
         [NotificationKind::AlertRaised, NotificationKind::AlertCleared]
     );
-    assert_eq!(view(&control.app, &other).await.counts, Default::default());
+    let v = view(&control.app, &other).await;
+    assert_eq!((v.pending, v.dead), (0, 0));
     control.close().await;
 }
 
@@ -342,7 +349,7 @@ async fn nobody_there_keeps_all_in_order_until_somebody_is() {
     }
     let v = view(&control.app, &ops).await;
     assert_eq!(
-        (v.counts.pending, v.row.failing.map(|f| f.failures)),
+        (v.pending, failures(&control.app, &ops).await),
         (3, Some(1)),
         "only the first is tried"
     );
@@ -352,7 +359,7 @@ async fn nobody_there_keeps_all_in_order_until_somebody_is() {
     let objects: Vec<String> =
         world.notifiers.sent("ops").into_iter().skip(1).map(|n| n.object).collect();
     assert_eq!(objects, made);
-    assert_eq!(view(&control.app, &ops).await.row.failing, None);
+    assert_eq!(failures(&control.app, &ops).await, None);
     control.close().await;
 }
 
@@ -362,18 +369,18 @@ async fn a_paused_one_is_given_nothing_new() {
     let control = world.start_control().await.unwrap();
     let ops = notifier(&control.app, "ops", "ok", &["all"]).await;
     let cluster = control.deploy("shop", "memo", 0).await.unwrap();
-    notifiers::set(
-        &control.app,
-        &ops,
-        NotifierChange { enabled: Some(false), ..NotifierChange::default() },
+    notifiers::set_notifier(
+        call(&control.app).await.unwrap(),
+        ops.id.to_string(),
+        dto::PatchNotifier { enabled: Some(false), ..dto::PatchNotifier::default() },
     )
     .await
     .unwrap();
     control.back_up(&cluster).await.unwrap();
-    notifiers::set(
-        &control.app,
-        &ops,
-        NotifierChange { enabled: Some(true), ..NotifierChange::default() },
+    notifiers::set_notifier(
+        call(&control.app).await.unwrap(),
+        ops.id.to_string(),
+        dto::PatchNotifier { enabled: Some(true), ..dto::PatchNotifier::default() },
     )
     .await
     .unwrap();
@@ -397,7 +404,7 @@ async fn notices_that_go_wrong_take_nothing_with_them() {
     let backup = control.back_up(&cluster).await.unwrap();
     assert_eq!(backup.status, BackupStatus::Completed);
     assert_eq!(
-        notifiers::list(&control.app, &cluster.project).await.unwrap_err().kind,
+        notifiers::list_notifiers(call(&control.app).await.unwrap()).await.unwrap_err().kind,
         ErrorKind::Integrity
     );
     control.close().await;

@@ -4,11 +4,12 @@ use crate::schedules::{
     plan::{at, timing},
     world::{World, schedule_request},
 };
+use mainstay_api_types as dto;
 use mainstay_control::{
     Actor,
     ops::{clusters::start_stop::start, submit},
     requests::backups::{groups, schedules},
-    services::backups::{group_backups, new_backup::NewBackup},
+    services::backups::group_backups,
 };
 use mainstay_model::{
     GroupId, Name, StorageId,
@@ -20,6 +21,7 @@ use mainstay_model::{
 };
 use mainstay_operations::LockMode;
 use mainstay_store::{self as store, Paging, storages::StorageRow};
+use mainstay_world::{call, kept_backup};
 
 struct Scene {
     world: World,
@@ -40,7 +42,7 @@ async fn scene() -> Scene {
     store::groups::insert(&mut tx, &group).await.unwrap();
     store::commit(tx).await.unwrap();
     let daily = schedule_request("nightly", &timing(&[], &[3], "UTC"));
-    let schedule = schedules::set(&world.app, &group, daily).await.unwrap().schedule;
+    let schedule = schedules::set(&world.app, &group, daily).await.unwrap();
     Scene { world, members, group, schedule }
 }
 
@@ -130,15 +132,15 @@ async fn each_time_is_one_backup_of_all_members() {
     let shown =
         schedules::resolve(&s.world.app, &s.group.project, s.schedule.id.as_str()).await.unwrap();
     assert!(shown.waiting.as_ref().unwrap().contains("op_"), "{shown:?}");
-    let shown = schedules::view(&s.world.app, shown).await.unwrap();
-    let became: Vec<_> = shown.last_runs.iter().map(|(_, became)| *became).collect();
-    assert_eq!(became, [None, Some(BackupStatus::Completed)]);
+    let shown = schedules::view(&s.world.app, &shown).await.unwrap();
+    let became: Vec<_> = shown.last_runs.iter().map(|run| run.backup_status.clone()).collect();
+    assert_eq!(became, [None, Some(BackupStatus::Completed.into())]);
 }
 
 #[tokio::test]
 async fn a_groups_time_waits_too_where_it_is_set_to() {
     let s = scene().await;
-    let queue = schedules::SetSchedule {
+    let queue = dto::SetSchedule {
         overlap: Some(OverlapPolicy::Queue),
         ..schedule_request("nightly", &timing(&[], &[3], "UTC"))
     };
@@ -253,7 +255,7 @@ async fn schedules_go_with_their_group_and_new_members_come_with_the_next_backup
     );
     assert!(s.world.backups(&s.members[1]).await.is_empty());
 
-    groups::delete(&s.world.app, &group).await.unwrap();
+    groups::delete_group(call(&s.world.app).await.unwrap(), group.id.to_string()).await.unwrap();
     let gone =
         schedules::resolve(&s.world.app, &group.project, s.schedule.id.as_str()).await.unwrap_err();
     assert_eq!(gone.kind, mainstay_model::ErrorKind::NotFound);
@@ -263,9 +265,7 @@ async fn schedules_go_with_their_group_and_new_members_come_with_the_next_backup
 
 /// The names of the storages of each member's newest backup.
 async fn stored(s: &Scene) -> Vec<Vec<String>> {
-    groups::back_up(&s.world.app, &Actor::mainstay(), &s.group, NewBackup::default())
-        .await
-        .unwrap();
+    groups::back_up(&s.world.app, &Actor::mainstay(), &s.group, kept_backup()).await.unwrap();
     let mut all = vec![];
     for member in &s.members {
         let newest = s.world.backups(member).await.remove(0);
@@ -285,7 +285,7 @@ async fn add_far(s: &Scene) {
 
 #[tokio::test]
 async fn a_backup_that_names_no_storage_goes_where_the_schedules_say() {
-    let to = |storage: &str| schedules::SetSchedule {
+    let to = |storage: &str| dto::SetSchedule {
         storages: Some(vec![storage.into()]),
         ..schedule_request("nightly", &timing(&[], &[3], "UTC"))
     };

@@ -2,6 +2,7 @@
 //! drivers.
 
 use crate::schedules::world::schedule_request;
+use mainstay_api_types as dto;
 use mainstay_control::{
     requests::{
         backups::{groups, schedules},
@@ -43,10 +44,8 @@ async fn scene() -> (World, ControlPlane, Cluster) {
 async fn a_scheduled_backup_is_a_good_one() {
     let (world, control, cluster) = scene().await;
     let hourly = Timing::new(Timing::every_day(), Timing::every_hour(), "UTC").unwrap();
-    let mut schedule = schedules::set(&control.app, &cluster, schedule_request("hourly", &hourly))
-        .await
-        .unwrap()
-        .schedule;
+    let mut schedule =
+        schedules::set(&control.app, &cluster, schedule_request("hourly", &hourly)).await.unwrap();
     // As if it had been set two hours ago.
     (schedule.done_until, schedule.next_at) =
         (control.app.now().plus_seconds(-7200), Some(control.app.now()));
@@ -112,10 +111,8 @@ async fn what_is_asked_of_a_backup_waits_for_a_verification_that_nobody_asked_fo
 async fn a_request_waits_for_a_backup_that_nobody_asked_for() {
     let (world, control, cluster) = scene().await;
     let hourly = Timing::new(Timing::every_day(), Timing::every_hour(), "UTC").unwrap();
-    let schedule = schedules::set(&control.app, &cluster, schedule_request("hourly", &hourly))
-        .await
-        .unwrap()
-        .schedule;
+    let schedule =
+        schedules::set(&control.app, &cluster, schedule_request("hourly", &hourly)).await.unwrap();
     world.fakes.faults.hold("engine.capture");
     make_due(&control, &schedule).await;
     world.fakes.faults.reached("engine.capture").await;
@@ -156,11 +153,11 @@ async fn a_time_that_waits_begins_when_the_backup_before_has_ended() {
     let control = world.start_control().await.unwrap();
     let cluster = control.deploy("shop", "memo", 0).await.unwrap();
     let hourly = Timing::new(Timing::every_day(), Timing::every_hour(), "UTC").unwrap();
-    let queue = schedules::SetSchedule {
+    let queue = dto::SetSchedule {
         overlap: Some(OverlapPolicy::Queue),
         ..schedule_request("hourly", &hourly)
     };
-    let schedule = schedules::set(&control.app, &cluster, queue).await.unwrap().schedule;
+    let schedule = schedules::set(&control.app, &cluster, queue).await.unwrap();
     let begun = async || {
         let runs =
             store::schedules::runs(&mut control.app.store.read().await.unwrap(), &schedule.id, 10)
@@ -210,13 +207,10 @@ async fn a_groups_schedule_makes_one_point_of_all_members() {
     let group =
         groups::create(&control.app, &project, "both", &["shop".to_string(), "store".to_string()])
             .await
-            .unwrap()
-            .group;
+            .unwrap();
     let hourly = Timing::new(Timing::every_day(), Timing::every_hour(), "UTC").unwrap();
-    let schedule = schedules::set(&control.app, &group, schedule_request("hourly", &hourly))
-        .await
-        .unwrap()
-        .schedule;
+    let schedule =
+        schedules::set(&control.app, &group, schedule_request("hourly", &hourly)).await.unwrap();
     make_due(&control, &schedule).await;
     let holder =
         control.app.runner.lock_holder(group.id.as_str()).await.unwrap().expect("it is begun");
@@ -335,7 +329,7 @@ async fn a_storage_that_a_schedule_goes_to_stays() {
         offsite: None,
     };
     let second = storages::add(&control.app, &cluster.project, new).await.unwrap().0;
-    let there = schedules::SetSchedule {
+    let there = dto::SetSchedule {
         storages: Some(vec!["local".into(), "second".into()]),
         ..Default::default()
     };
@@ -343,8 +337,7 @@ async fn a_storage_that_a_schedule_goes_to_stays() {
     let refused = storages::remove(&control.app, &second).await.unwrap_err();
     assert!(refused.code == "storage_in_use", "{refused:?}");
     assert!(refused.message.contains("schedule default of cluster shop"), "{refused:?}");
-    let back =
-        schedules::SetSchedule { storages: Some(vec!["local".into()]), ..Default::default() };
+    let back = dto::SetSchedule { storages: Some(vec!["local".into()]), ..Default::default() };
     schedules::set(&control.app, &cluster, back).await.unwrap();
     storages::remove(&control.app, &second).await.unwrap();
 }

@@ -5,13 +5,11 @@ use crate::schedules::{
     plan::{at, timing},
     world::{World, schedule_request},
 };
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     ops::{clusters::start_stop::start, submit},
-    requests::{
-        backups::schedules::{self, ScheduleTimes, SetSchedule},
-        clusters,
-    },
+    requests::{backups::schedules, clusters},
     tasks::backups::schedule,
 };
 use mainstay_model::{
@@ -23,6 +21,7 @@ use mainstay_model::{
 };
 use mainstay_operations::LockMode;
 use mainstay_store as store;
+use mainstay_world::call;
 
 const NOON: &str = "2026-11-20T12:00:00Z";
 
@@ -37,7 +36,11 @@ async fn world() -> (World, Cluster) {
 }
 
 async fn set(world: &World, cluster: &Cluster, name: &str, timing: &Timing) -> Schedule {
-    schedules::set(&world.app, cluster, schedule_request(name, timing)).await.unwrap().schedule
+    schedules::set(&world.app, cluster, schedule_request(name, timing)).await.unwrap()
+}
+
+async fn next_runs(world: &World, schedule: &Schedule) -> Vec<mainstay_model::Time> {
+    schedules::view(&world.app, schedule).await.unwrap().next_runs
 }
 
 /// What became of each time, oldest first.
@@ -71,28 +74,29 @@ fn skipped(slot: &str) -> (String, RunStatus) {
 #[tokio::test]
 async fn a_run_makes_a_backup_that_says_whose_it_is() {
     let (world, cluster) = world().await;
-    let week = SetSchedule {
+    let week = dto::SetSchedule {
         retention: Some(Retention { days: Some(7), keep_last: Some(3), ..Retention::default() }),
         ..schedule_request("nightly", &daily())
     };
     let nightly = schedules::set(&world.app, &cluster, week).await.unwrap();
-    assert_eq!(nightly.next_runs.len(), 5);
+    assert_eq!(next_runs(&world, &nightly).await.len(), 5);
     assert_eq!(world.tick().await, Some(at("2026-11-21T03:00:00Z")), "it sleeps until then");
     assert_eq!(at_tick(&world, "2026-11-21T03:00:00Z").await, Some(at("2026-11-22T03:00:00Z")));
     let backups = world.backups(&cluster).await;
     let b = &backups[0];
     assert_eq!(
         (backups.len(), b.kind, b.schedule.as_ref()),
-        (1, BackupKind::Scheduled, Some(&nightly.schedule.id))
+        (1, BackupKind::Scheduled, Some(&nightly.id))
     );
-    assert_eq!((b.retention.as_ref(), b.copies.len()), (Some(&nightly.schedule.retention), 1));
+    assert_eq!((b.retention.as_ref(), b.copies.len()), (Some(&nightly.retention), 1));
     let operation = world.app.runner.lock_holder(cluster.id.as_str()).await.unwrap().unwrap();
     assert_eq!(
         (operation.kind.as_str(), operation.requested_by.as_str()),
         ("back_up", "schedule nightly")
     );
-    let run = schedules::view(&world.app, nightly.schedule).await.unwrap().last_runs.remove(0);
-    assert_eq!((run.0.backup.as_ref(), run.1), (Some(&b.id), Some(BackupStatus::Running)));
+    let run = schedules::view(&world.app, &nightly).await.unwrap().last_runs.remove(0);
+    assert_eq!(run.backup, Some(b.id.to_string()));
+    assert_eq!(run.backup_status, Some(BackupStatus::Running.into()));
 }
 
 #[tokio::test]
@@ -204,11 +208,11 @@ async fn one_still_being_made_is_not_overtaken() {
 #[tokio::test]
 async fn a_time_that_is_queued_waits_for_the_backup_before() {
     let (mut world, cluster) = world().await;
-    let often = SetSchedule {
+    let often = dto::SetSchedule {
         overlap: Some(OverlapPolicy::Queue),
         ..schedule_request("often", &timing(&[], &[], "UTC"))
     };
-    let schedule = schedules::set(&world.app, &cluster, often).await.unwrap().schedule;
+    let schedule = schedules::set(&world.app, &cluster, often).await.unwrap();
     let waiting = async |world: &World| {
         schedules::resolve(&world.app, &cluster.project, schedule.id.as_str())
             .await
@@ -235,11 +239,11 @@ async fn a_time_that_is_queued_waits_for_the_backup_before() {
     assert_eq!((waiting(&world).await, world.backups(&cluster).await.len()), (None, 2));
 
     // One that waited too long is missed, while the backup before goes on.
-    let nightly = SetSchedule {
+    let nightly = dto::SetSchedule {
         overlap: Some(OverlapPolicy::Queue),
         ..schedule_request("nightly", &timing(&[], &[3, 4], "UTC"))
     };
-    let schedule = schedules::set(&world.app, &cluster, nightly).await.unwrap().schedule;
+    let schedule = schedules::set(&world.app, &cluster, nightly).await.unwrap();
     at_tick(&world, "2026-11-21T03:00:00Z").await;
     at_tick(&world, "2026-11-21T04:00:00Z").await;
     at_tick(&world, "2026-11-21T10:00:01Z").await;
@@ -250,7 +254,7 @@ async fn a_time_that_is_queued_waits_for_the_backup_before() {
     world.end_backups(BackupStatus::Completed).await;
     at_tick(&world, "2026-11-22T03:00:00Z").await;
     at_tick(&world, "2026-11-22T04:00:00Z").await;
-    let skip = SetSchedule {
+    let skip = dto::SetSchedule {
         overlap: Some(OverlapPolicy::Skip),
         ..schedule_request("nightly", &timing(&[], &[3, 4], "UTC"))
     };
@@ -313,11 +317,11 @@ async fn paused_it_does_nothing_and_resumed_it_makes_up_for_nothing() {
     let (world, cluster) = world().await;
     let schedule = set(&world, &cluster, "nightly", &daily()).await;
     let paused = schedules::set_enabled(&world.app, &schedule, false).await.unwrap();
-    assert!(!paused.schedule.enabled);
-    assert!(paused.next_runs.is_empty());
+    assert!(!paused.enabled);
+    assert!(next_runs(&world, &paused).await.is_empty());
     assert_eq!(at_tick(&world, "2026-11-23T03:30:00Z").await, None);
     let resumed = schedules::set_enabled(&world.app, &schedule, true).await.unwrap();
-    assert_eq!(resumed.next_runs[0], at("2026-11-24T03:00:00Z"));
+    assert_eq!(next_runs(&world, &resumed).await[0], at("2026-11-24T03:00:00Z"));
     world.tick().await;
     assert!(runs(&world, &schedule).await.is_empty());
     at_tick(&world, "2026-11-24T03:00:00Z").await;
@@ -338,17 +342,20 @@ async fn several_schedules_do_not_touch_each_other() {
     assert_eq!(runs(&world, &hourly).await.last(), Some(&skipped("11-21T03:00")));
     assert_eq!(runs(&world, &elsewhere).await, [started("11-21T03:00")]);
     let before = world.backups(&cluster).await;
-    let changed = SetSchedule {
+    let changed = dto::SetSchedule {
         retention: Some(Retention::from_days(1)),
-        times: Some(ScheduleTimes::Hours([5].into())),
+        hours: Some(vec![5]),
+        times: None,
         ..schedule_request("nightly", &daily())
     };
     let changed = schedules::set(&world.app, &cluster, changed).await.unwrap();
     assert_eq!(
-        (changed.schedule.id, changed.next_runs[0]),
+        (changed.id.clone(), next_runs(&world, &changed).await[0]),
         (nightly.id.clone(), at("2026-11-21T05:00:00Z"))
     );
-    schedules::remove(&world.app, &hourly).await.unwrap();
+    schedules::remove_schedule(call(&world.app).await.unwrap(), hourly.id.to_string())
+        .await
+        .unwrap();
     assert_eq!(world.backups(&cluster).await, before, "what was made stays as it was made");
     at_tick(&world, "2026-11-21T05:00:00Z").await;
     assert_eq!(
@@ -362,89 +369,91 @@ async fn several_schedules_do_not_touch_each_other() {
 #[tokio::test]
 async fn what_is_set_is_checked_and_changed_by_name() {
     let (world, cluster) = world().await;
-    let first =
-        schedules::set(&world.app, &cluster, SetSchedule::default()).await.unwrap().schedule;
+    let first = schedules::set(&world.app, &cluster, dto::SetSchedule::default()).await.unwrap();
     assert_eq!(
         (first.name.as_str(), first.timing.hours.len(), first.retention.days),
         ("default", 1, Some(7))
     );
-    let again =
-        SetSchedule { times: Some(ScheduleTimes::Hours([4].into())), ..SetSchedule::default() };
-    let again = schedules::set(&world.app, &cluster, again).await.unwrap().schedule;
+    let again = dto::SetSchedule { hours: Some(vec![4]), ..dto::SetSchedule::default() };
+    let again = schedules::set(&world.app, &cluster, again).await.unwrap();
     assert_eq!((&again.id, again.timing.hours.first()), (&first.id, Some(&4)));
     assert_eq!((again.retention.days, again.retention.keep_last), (Some(7), None));
-    let odd = SetSchedule {
-        times: Some(ScheduleTimes::All(mainstay_model::timing::parse_times("4, 15:45").unwrap())),
-        ..SetSchedule::default()
+    let odd = dto::SetSchedule {
+        times: Some(Vec::from_iter(mainstay_model::timing::parse_times("4, 15:45").unwrap())),
+        ..dto::SetSchedule::default()
     };
-    let odd = schedules::set(&world.app, &cluster, odd).await.unwrap().schedule;
-    let same =
-        SetSchedule { times: Some(ScheduleTimes::Hours([4].into())), ..SetSchedule::default() };
-    let same = schedules::set(&world.app, &cluster, same).await.unwrap().schedule;
+    let odd = schedules::set(&world.app, &cluster, odd).await.unwrap();
+    let same = dto::SetSchedule { hours: Some(vec![4]), ..dto::SetSchedule::default() };
+    let same = schedules::set(&world.app, &cluster, same).await.unwrap();
     assert_eq!(
         (same.timing.times().len(), &same.timing),
         (2, &odd.timing),
         "whoever reads and writes hours alone loses no other time"
     );
-    let fewer =
-        SetSchedule { times: Some(ScheduleTimes::Hours([5].into())), ..SetSchedule::default() };
-    assert_eq!(
-        schedules::set(&world.app, &cluster, fewer).await.unwrap().schedule.timing.times().len(),
-        1
-    );
-    let more = SetSchedule { keep_last: Some(48), ..SetSchedule::default() };
-    let more = schedules::set(&world.app, &cluster, more).await.unwrap().schedule;
+    let fewer = dto::SetSchedule { hours: Some(vec![5]), ..dto::SetSchedule::default() };
+    assert_eq!(schedules::set(&world.app, &cluster, fewer).await.unwrap().timing.times().len(), 1);
+    let more = dto::SetSchedule { keep_last: Some(48), ..dto::SetSchedule::default() };
+    let more = schedules::set(&world.app, &cluster, more).await.unwrap();
     assert_eq!(
         (more.retention.days, more.retention.keep_last),
         (Some(7), Some(48)),
         "what is left out stays"
     );
-    let whole = SetSchedule {
+    let whole = dto::SetSchedule {
         retention: Some(Retention { keep_last: Some(3), ..Retention::default() }),
-        ..SetSchedule::default()
+        ..dto::SetSchedule::default()
     };
-    let whole = schedules::set(&world.app, &cluster, whole).await.unwrap().schedule;
+    let whole = schedules::set(&world.app, &cluster, whole).await.unwrap();
     assert_eq!((whole.retention.days, whole.retention.keep_last), (None, Some(3)));
     let none = Retention { gfs: Some(Gfs::default()), ..Retention::default() };
     let nothing = Retention { max_bytes: Some(0), ..Retention::default() };
     let bad = [
-        ("retention.gfs", SetSchedule { retention: Some(none), ..SetSchedule::default() }),
-        ("retention.max_bytes", SetSchedule { retention: Some(nothing), ..SetSchedule::default() }),
-        ("name", SetSchedule { name: Some("No".into()), ..SetSchedule::default() }),
-        ("days", SetSchedule { days: Some([].into()), ..SetSchedule::default() }),
         (
-            "hours",
-            SetSchedule {
-                times: Some(ScheduleTimes::Hours([24].into())),
-                ..SetSchedule::default()
-            },
+            "retention.gfs",
+            dto::SetSchedule { retention: Some(none), ..dto::SetSchedule::default() },
         ),
+        (
+            "retention.max_bytes",
+            dto::SetSchedule { retention: Some(nothing), ..dto::SetSchedule::default() },
+        ),
+        ("name", dto::SetSchedule { name: Some("No".into()), ..dto::SetSchedule::default() }),
+        ("days", dto::SetSchedule { days: Some([].into()), ..dto::SetSchedule::default() }),
+        ("hours", dto::SetSchedule { hours: Some(vec![24]), ..dto::SetSchedule::default() }),
         (
             "time_zone",
-            SetSchedule { time_zone: Some("Mars/Olympus".into()), ..SetSchedule::default() },
-        ),
-        ("storages", SetSchedule { storages: Some(vec!["none".into()]), ..SetSchedule::default() }),
-        (
-            "storages",
-            SetSchedule {
-                storages: Some(vec!["local".into(), "local".into()]),
-                ..SetSchedule::default()
+            dto::SetSchedule {
+                time_zone: Some("Mars/Olympus".into()),
+                ..dto::SetSchedule::default()
             },
         ),
-        ("storages", SetSchedule { storages: Some(vec![]), ..SetSchedule::default() }),
+        (
+            "storages",
+            dto::SetSchedule { storages: Some(vec!["none".into()]), ..dto::SetSchedule::default() },
+        ),
+        (
+            "storages",
+            dto::SetSchedule {
+                storages: Some(vec!["local".into(), "local".into()]),
+                ..dto::SetSchedule::default()
+            },
+        ),
+        ("storages", dto::SetSchedule { storages: Some(vec![]), ..dto::SetSchedule::default() }),
         (
             "retention_days",
-            SetSchedule { retention: Some(Retention::from_days(0)), ..SetSchedule::default() },
+            dto::SetSchedule {
+                retention: Some(Retention::from_days(0)),
+                ..dto::SetSchedule::default()
+            },
         ),
     ];
     for (field, request) in bad {
         let e = schedules::set(&world.app, &cluster, request).await.unwrap_err();
         assert_eq!(e.field.as_deref(), Some(field), "{e:?}");
     }
-    let short = |days: &[(&str, i64)]| SetSchedule {
+    let short = |days: &[(&str, i64)]| dto::SetSchedule {
         copy_retention: Some(days.iter().map(|(name, days)| (name.to_string(), *days)).collect()),
         retention: Some(Retention::from_days(90)),
-        ..SetSchedule::default()
+        ..dto::SetSchedule::default()
     };
     for (days, why) in [
         (&[("local", 7)][..], "at least one storage"),
@@ -462,7 +471,7 @@ async fn what_is_set_is_checked_and_changed_by_name() {
     world.set_desired_state(&cluster, DesiredState::Deleted).await;
     gone.desired_state = DesiredState::Deleted;
     assert_eq!(
-        schedules::set(&world.app, &gone, SetSchedule::default()).await.unwrap_err().code,
+        schedules::set(&world.app, &gone, dto::SetSchedule::default()).await.unwrap_err().code,
         "cluster_deleted"
     );
 }

@@ -57,8 +57,7 @@ async fn a_dead_scheduler_is_noticed_by_what_is_missing() {
         schedule_request("nightly", &timing(&[], &[3], "UTC")),
     )
     .await
-    .unwrap()
-    .schedule;
+    .unwrap();
     for day in 1..=3 {
         world.set(Time::parse(&format!("2026-03-0{day}T03:00:01Z")).unwrap());
         world.tick().await;
@@ -109,10 +108,8 @@ async fn one_schedule_hides_no_other() {
     let hours = timing(&[], &[], "UTC");
     let nights = timing(&[], &[3], "UTC");
     schedules::set(&world.app, &cluster, schedule_request("hourly", &hours)).await.unwrap();
-    let nightly = schedules::set(&world.app, &cluster, schedule_request("nightly", &nights))
-        .await
-        .unwrap()
-        .schedule;
+    let nightly =
+        schedules::set(&world.app, &cluster, schedule_request("nightly", &nights)).await.unwrap();
     for hour in 1..=52 {
         world.set(at("2026-03-01T00:00:01Z").plus_seconds(hour * HOUR));
         world.tick().await;
@@ -146,8 +143,7 @@ async fn a_scheduler_that_lies_is_noticed_too() {
     let schedule =
         schedules::set(&world.app, &cluster, schedule_request("hourly", &timing(&[], &[], "UTC")))
             .await
-            .unwrap()
-            .schedule;
+            .unwrap();
     for hour in 1..=3 {
         let now = at("2026-03-01T00:00:01Z").plus_seconds(hour * HOUR);
         world.set(now);

@@ -1,8 +1,8 @@
 //! Fixture: a control plane on a manual clock, with a real store and journal. No runner executes
 //! its operations: tests set the results of backups.
+use mainstay_api_types as dto;
 use mainstay_control::{
-    App, AppDependencies, ControlOptions,
-    requests::{self, backups::schedules},
+    App, AppDependencies, ControlOptions, requests,
     services::{people::projects, storages},
     tasks::backups::schedule,
 };
@@ -164,21 +164,13 @@ async fn open(url: &str, dir: &std::path::Path, clock: &Arc<ManualClock>) -> Arc
 }
 
 /// Returns a request for a schedule with this timing, to the default storage.
-pub fn schedule_request(
-    name: &str,
-    timing: &mainstay_model::schedule::Timing,
-) -> schedules::SetSchedule {
-    schedules::SetSchedule {
+pub fn schedule_request(name: &str, timing: &mainstay_model::schedule::Timing) -> dto::SetSchedule {
+    dto::SetSchedule {
         name: Some(name.into()),
-        days: Some(timing.days.clone()),
-        times: Some(schedules::ScheduleTimes::All(timing.times())),
+        days: Some(timing.days.iter().copied().collect()),
+        times: Some(timing.times().into_iter().collect()),
         time_zone: Some(timing.time_zone.clone()),
-        retention: None,
-        retention_days: None,
-        keep_last: None,
         storages: Some(vec![storages::LOCAL_STORAGE_NAME.into()]),
-        copy_retention: None,
-        overlap: None,
-        stop_nodes: None,
+        ..Default::default()
     }
 }

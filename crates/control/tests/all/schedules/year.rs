@@ -6,6 +6,7 @@ use crate::schedules::{
     plan::{at, schedule as planned, timing},
     world::{World, schedule_request},
 };
+use mainstay_api_types as dto;
 use mainstay_control::{
     plan::backups::schedule::slots, requests::backups::schedules, services::storages,
     tasks::backups::schedule,
@@ -75,8 +76,7 @@ async fn a_year_of_exactly_the_runs_promised() {
         ] {
             let schedule = schedules::set(&world.app, &cluster, schedule_request(name, &timing))
                 .await
-                .unwrap()
-                .schedule;
+                .unwrap();
             all.push((schedule, Promise { looked: at(BEGIN), ..Promise::default() }));
         }
     }
@@ -117,11 +117,11 @@ async fn a_year_of_times_that_wait() {
     let mut world = World::at(at(BEGIN)).await;
     let cluster = world.cluster("shop").await;
     let timing = timing(&[], &[0, 1, 2, 5, 14], ZONES[0]);
-    let queue = schedules::SetSchedule {
+    let queue = dto::SetSchedule {
         overlap: Some(OverlapPolicy::Queue),
         ..schedule_request("often", &timing)
     };
-    let schedule = schedules::set(&world.app, &cluster, queue).await.unwrap().schedule;
+    let schedule = schedules::set(&world.app, &cluster, queue).await.unwrap();
     let mut promise = Promise { looked: at(BEGIN), ..Promise::default() };
     let mut random = SeededRandom(7);
     let mut now = at(BEGIN);

@@ -2,12 +2,12 @@
 //! tasks that run there.
 
 use crate::year::{DAY, HOUR, STEP_HOURS, data::Data, s3};
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     requests::{
-        backups::{pitr, schedules::SetSchedule},
         clusters::create::{self, NewCluster},
-        monitoring::notifiers::{self, NewNotifier},
+        monitoring::notifiers,
         storages::{self, NewStorage},
     },
     services::{self, storages::repositories},
@@ -16,15 +16,11 @@ use mainstay_control::{
         backups::{archive_wal, expire, overdue, restore_tests, schedule, self_backup},
     },
 };
-use mainstay_drivers::{
-    notifier::{NotificationChannel, WebhookChannel},
-    storage::RepositoryRef,
-};
+use mainstay_drivers::storage::RepositoryRef;
 use mainstay_model::{
     BackupId, Secret, Time,
     backup::Backup,
     cluster::Cluster,
-    notification::EventFilter,
     storage_limits::{self, StorageLimits},
 };
 use mainstay_operations::{Clock, ExecutionStatus, OperationFilter, OperationView, RunnerOptions};
@@ -32,7 +28,7 @@ use mainstay_storages::OpenStorages;
 use mainstay_store as store;
 use mainstay_testkit::{now, set_now};
 use mainstay_world::{
-    ControlPlane, World, cluster, cluster_request, fast_retries, project, test_actor,
+    ControlPlane, World, call, cluster, cluster_request, fast_retries, project, test_actor,
 };
 use std::{
     collections::BTreeSet,
@@ -160,24 +156,23 @@ async fn set_up(control: &ControlPlane, s3: &s3::Server) -> Cluster {
         storages::add(&control.app, &project.id, cloud()).await.is_ok()
     })
     .await;
-    let channel =
-        NotificationChannel::Webhook(WebhookChannel { url: "ok".into(), ca: None, chat: None });
-    let events = EventFilter::parse(&["all".to_string()]).unwrap();
-    let notifier = NewNotifier {
+    let notifier = dto::AddNotifier {
         name: "team".into(),
-        channel,
-        secret: Some(Secret::new("0123456789abcdef")),
-        events,
+        kind: "webhook".into(),
+        url: Some("ok".into()),
+        secret: Some("0123456789abcdef".into()),
+        events: Some(vec!["all".into()]),
+        ..Default::default()
     };
-    notifiers::add(&control.app, &project.id, notifier).await.unwrap();
-    let schedule = SetSchedule {
+    notifiers::add_notifier(call(&control.app).await.unwrap(), notifier).await.unwrap();
+    let schedule = dto::SetSchedule {
         storages: Some(STORAGES.map(String::from).into()),
         time_zone: Some("UTC".into()),
         ..Default::default()
     };
     let new = NewCluster {
         schedule,
-        pitr: Some(pitr::PitrRequest { on: true, ..Default::default() }),
+        pitr: Some(dto::SetPointInTime { on: true, ..Default::default() }),
         ..cluster_request("shop", "ledger", 0)
     };
     let (_, creation) = create::create(&control.app, &test_actor(), &project, new).await.unwrap();

@@ -1,6 +1,8 @@
 //! Restore tests that find data loss, cannot run, or evaluate user-defined assertions.
 
 use super::*;
+use mainstay_api_types as dto;
+use mainstay_world::call;
 
 #[tokio::test]
 async fn a_drill_that_finds_loss_fails_the_backup_and_one_that_cannot_be_done_does_not() {
@@ -44,9 +46,9 @@ async fn a_drill_that_finds_loss_fails_the_backup_and_one_that_cannot_be_done_do
 #[tokio::test]
 async fn what_users_assert_is_asked_of_each_drill() {
     let fixture = set_up("memo", 0).await;
-    let asserted = |all: &[(&str, &str, &str)]| -> Vec<AssertionRequest> {
+    let asserted = |all: &[(&str, &str, &str)]| -> Vec<dto::Assertion> {
         all.iter()
-            .map(|(name, query, expect)| AssertionRequest {
+            .map(|(name, query, expect)| dto::Assertion {
                 name: (*name).into(),
                 query: (*query).into(),
                 expect: (*expect).into(),
@@ -88,8 +90,10 @@ async fn what_users_assert_is_asked_of_each_drill() {
     };
 
     // The backup has one row, and the live data another since.
-    let all = set(&[("one-row", "count", "equals 1"), ("a-is-there", "a", "not empty")]).await;
-    let live = assertions::run_on_live_data(fixture.app(), &fixture.cluster, all).await.unwrap();
+    set(&[("one-row", "count", "equals 1"), ("a-is-there", "a", "not empty")]).await;
+    let caller = call(fixture.app()).await.unwrap();
+    let saved = dto::TryAssertions { assertions: None };
+    let live = assertions::try_assertions(caller, "shop".into(), saved).await.unwrap().checks;
     assert_eq!(live.iter().map(|c| c.ok).collect::<Vec<_>>(), [false, true], "{live:?}");
     let (end, asked, found, record) = drilled().await;
     assert_eq!(
