@@ -35,7 +35,6 @@ mod static_files;
 mod table;
 mod terminal;
 mod tls;
-mod views;
 
 pub use endpoint::{Endpoint, RouteAccess};
 

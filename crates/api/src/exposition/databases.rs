@@ -7,8 +7,8 @@ use super::{
     families::{Families, Labels},
     objects::add_objects,
 };
-use crate::{shared::ApiState, views::host_name};
-use mainstay_control::requests::clusters::ClusterView;
+use crate::shared::ApiState;
+use mainstay_control::requests::clusters::{ClusterView, view::host_name};
 use mainstay_model::{
     Error, Result, backup::Backup, fleet::Host, node::NodeRole, workload::ActivityCounters,
 };

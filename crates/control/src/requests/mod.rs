@@ -5,6 +5,7 @@ pub mod backups;
 pub mod call;
 pub mod clusters;
 pub mod hosts;
+pub mod live_objects;
 pub mod monitoring;
 pub mod nodes;
 pub mod operation_view;
