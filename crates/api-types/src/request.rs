@@ -81,6 +81,16 @@ impl<R, O> Request<R, O> {
         self
     }
 
+    /// Adds the query parameters that have a value.
+    pub fn with_optional_query(mut self, pairs: &[(&str, Option<impl AsRef<str>>)]) -> Self {
+        for (name, value) in pairs {
+            if let Some(value) = value {
+                self.raw.add_query(&[(name, value.as_ref())]);
+            }
+        }
+        self
+    }
+
     pub fn with_if_match(mut self, hash: &str) -> Self {
         self.raw.if_match = Some(hash.into());
         self

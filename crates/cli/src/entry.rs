@@ -5,7 +5,7 @@ use crate::{
     advice,
     args::{Args, Command, Common, cluster, node},
     commands,
-    exit::{Exit, Failure, Outcome},
+    exit::{Exit, Failure, Outcome, to_exit},
     flags,
     output::{self, note},
     project_hint,
@@ -89,7 +89,7 @@ async fn run_with_project_hint(session: &Session, command: Command) -> Outcome {
     {
         failure.message.push_str(&used.hint);
     }
-    outcome
+    to_exit(outcome)
 }
 
 fn interrupted(session: &Session) -> Failure {

@@ -78,8 +78,9 @@ impl Failure {
         Failure::new(Exit::Usage, message)
     }
 
-    /// Ends the command quietly, because the reader of its output, such as `head`, has exited.
-    pub fn output_closed() -> Self {
+    /// Ends the command early with success: `--dry-run` has shown the plan, `--no-wait` has shown
+    /// the operation, or the reader of the output, such as `head`, has exited.
+    pub fn done() -> Self {
         Failure::new(Exit::Done, "")
     }
 
@@ -118,6 +119,23 @@ impl Failure {
             _ => format!("{failure}{options} (operation {id}){advice}"),
         };
         Failure::new(exit, message)
+    }
+}
+
+/// Turns [`Failure::done`] into `None`, for a caller that has more to do after an early end.
+pub(crate) fn catch_done<T>(outcome: Outcome<T>) -> Outcome<Option<T>> {
+    match outcome {
+        Err(failure) if failure.exit == Exit::Done => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}
+
+/// Converts the end of a command for the binary. A failure without a message is only an exit code.
+pub(crate) fn to_exit(outcome: Outcome<()>) -> Outcome {
+    match outcome {
+        Ok(()) => Ok(Exit::Done),
+        Err(failure) if failure.message.is_empty() => Ok(failure.exit),
+        Err(failure) => Err(failure),
     }
 }
 

@@ -5,7 +5,7 @@ use crate::{
     exit::{Exit, Failure, Outcome},
     progress::Progress,
 };
-use mainstay_api_types::Operation;
+use mainstay_api_types::{Operation, OperationStatus};
 use mainstay_client::Client;
 use mainstay_drivers::wait::Wait;
 use mainstay_model::{Error, Result};
@@ -22,6 +22,16 @@ const MAX_SILENCE: Duration = Duration::from_secs(45);
 /// Waits until the operation has ended, successfully or not, and returns it.
 pub(crate) async fn until_ended(client: &Client, last: Operation) -> Outcome<Operation> {
     until_reached(client, last, &|_| false).await
+}
+
+/// Waits until the operation has ended, and fails unless it has succeeded.
+pub(crate) async fn until_succeeded(client: &Client, last: Operation) -> Outcome<Operation> {
+    let ended = until_ended(client, last).await?;
+    if ended.status == OperationStatus::Succeeded {
+        Ok(ended)
+    } else {
+        Err(Failure::from_operation(&ended))
+    }
 }
 
 /// A condition on the operation that ends the wait before the operation has ended.

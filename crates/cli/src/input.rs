@@ -169,13 +169,6 @@ pub(crate) fn parse_period(
     }
 }
 
-/// Returns the query parameters that have a value.
-pub(crate) fn query_pairs<'a>(
-    parameters: &'a [(&'static str, Option<String>)],
-) -> Vec<(&'static str, &'a str)> {
-    parameters.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

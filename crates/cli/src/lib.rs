@@ -21,6 +21,7 @@ pub mod progress;
 mod project_hint;
 pub mod service_marker;
 pub mod session;
+mod subject;
 
 pub use context::is_server_named;
 pub use entry::{parse_args, report, run};

@@ -87,7 +87,7 @@ pub(crate) fn write_raw(bytes: impl AsRef<[u8]>) -> Outcome<()> {
     let mut out = std::io::stdout().lock();
     let written = out.write_all(bytes.as_ref()).and_then(|()| out.flush());
     written.map_err(|e| match e.kind() {
-        ErrorKind::BrokenPipe => Failure::output_closed(),
+        ErrorKind::BrokenPipe => Failure::done(),
         _ => Error::from(e).context("standard output").into(),
     })
 }
@@ -97,6 +97,12 @@ pub(crate) fn write_raw(bytes: impl AsRef<[u8]>) -> Outcome<()> {
 pub fn note(text: impl AsRef<str>) {
     let text = crate::advice::with_project(text.as_ref());
     let _ = writeln!(std::io::stderr().lock(), "{}", clean(&in_local_time(&text)));
+}
+
+pub(crate) fn note_warnings(warnings: &[String]) {
+    for warning in warnings {
+        note(format!("warning: {warning}"));
+    }
 }
 
 /// Replaces the characters that control a terminal. Line breaks stay.
@@ -238,6 +244,18 @@ pub fn seconds(seconds: f64) -> String {
 /// Formats a value, or a dash if it is unknown. An unknown value must not look like zero.
 pub fn or_dash<T>(value: Option<T>, show: impl FnOnce(T) -> String) -> String {
     value.map_or_else(|| "-".into(), show)
+}
+
+pub(crate) fn text_or_dash(text: &Option<String>) -> String {
+    or_dash(text.as_deref(), String::from)
+}
+
+/// Formats a status as `failed: the disk is full`, or alone if it has no reason.
+pub(crate) fn with_reason(status: String, reason: &Option<String>) -> String {
+    match reason {
+        Some(reason) => format!("{status}: {reason}"),
+        None => status,
+    }
 }
 
 /// Returns the name that an enum's variant has in JSON.

@@ -1,22 +1,27 @@
 //! A command's session with the server: requests, confirmations and waiting for operations. It
 //! applies the common flags, so that each command's file contains only what is specific to that
 //! command.
+//!
+//! Once `--dry-run` has shown a plan, or `--no-wait` an operation, a method returns
+//! [`Failure::done`]. The command's `?` then ends it, so a command is written only for the real run.
+//! A simple command is one call of a method that ends in `_and_show`.
 
 use crate::{
     args::Common,
     context::{self, Environment},
-    exit::{Exit, Failure, Outcome},
+    exit::{Failure, Outcome},
     follow,
-    output::{self, Format, Show, note},
+    output::{self, Format, Row, Show, note, note_warnings},
+    subject::HasSubject,
 };
-use futures::future::LocalBoxFuture;
+use futures::{StreamExt, future::LocalBoxFuture};
 use mainstay_api_types::{
     InstallEngines, List, Operation, Plan,
-    request::{Method, RawRequest, Request},
+    request::{Download, Method, RawRequest, Request},
     routes,
 };
 use mainstay_client::Client;
-use mainstay_model::{Error, ErrorKind, Result, text};
+use mainstay_model::{Error, ErrorKind, Result, project, text};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use std::{io::IsTerminal, path::Path};
@@ -67,6 +72,48 @@ impl Session {
         self.check_reply(self.client.all(&request).await)
     }
 
+    /// Downloads a file that fits into memory.
+    pub(crate) async fn download(&self, request: &Request<Download>) -> Outcome<Vec<u8>> {
+        let (mut stream, ..) = self.check_reply(self.client.download(request).await)?;
+        let mut bytes = Vec::new();
+        while let Some(chunk) = stream.next().await {
+            bytes.extend_from_slice(&chunk?);
+        }
+        Ok(bytes)
+    }
+
+    pub(crate) async fn get_and_show<T: Show + DeserializeOwned>(
+        &self,
+        request: Request<T>,
+    ) -> Outcome<()> {
+        self.show(&self.get(request).await?)
+    }
+
+    pub(crate) async fn list_and_show<T: Row + DeserializeOwned>(
+        &self,
+        request: Request<List<T>>,
+    ) -> Outcome<()> {
+        self.show(&self.list(request).await?)
+    }
+
+    /// Works like [`send_or_plan`](Self::send_or_plan), and shows the reply.
+    pub(crate) async fn send_and_show<T: Show + DeserializeOwned>(
+        &self,
+        request: Request<T>,
+        action: &str,
+    ) -> Outcome<()> {
+        self.show(&self.send_or_plan(request, action).await?)
+    }
+
+    /// Works like [`perform`](Self::perform), and shows the object that the result names.
+    pub(crate) async fn perform_and_show<O: HasSubject>(
+        &self,
+        request: Request<Operation, O>,
+    ) -> Outcome<()> {
+        let result = self.perform_for_result(request).await?;
+        self.get_and_show(result.subject()).await
+    }
+
     pub(crate) fn show<T: Show>(&self, value: &T) -> Outcome<()> {
         output::show(value, self.format())
     }
@@ -75,50 +122,80 @@ impl Session {
         self.common.output.unwrap_or_default()
     }
 
-    /// Sends a request that starts no operation. With `--dry-run`, the server only checks it, the
-    /// plan is shown with "would `action`", and `None` is returned.
+    /// Returns the project that `--project` names, or the default one.
+    pub(crate) fn project(&self) -> &str {
+        self.common.project.as_deref().unwrap_or(project::DEFAULT_NAME)
+    }
+
+    /// Sends a request that starts no operation. With `--dry-run`, the server only checks it, and
+    /// the plan is shown with "would `action`".
     pub(crate) async fn send_or_plan<T: DeserializeOwned, O>(
         &self,
         request: Request<T, O>,
         action: &str,
-    ) -> Outcome<Option<T>> {
+    ) -> Outcome<T> {
         if self.common.dry_run {
-            self.show(&Plan {
-                summary: vec![format!("would {action}")],
-                ..self.plan(&request).await?
-            })?;
-            return Ok(None);
+            let plan = self.plan(&request).await?;
+            return self.end_with(&Plan { summary: vec![format!("would {action}")], ..plan });
         }
-        self.send(&request).await.map(Some)
+        self.send(&request).await
     }
 
     /// Works like [`send_or_plan`](Self::send_or_plan) for a request that the server cannot check
-    /// without executing it. A dry run only describes the request.
+    /// without executing it.
     pub(crate) async fn send_or_describe<T: DeserializeOwned, O>(
         &self,
         request: Request<T, O>,
         action: &str,
-    ) -> Outcome<Option<T>> {
-        if self.common.dry_run {
-            let plan = Plan {
-                kind: "immediate".into(),
-                summary: vec![format!("would {action}")],
-                steps: vec![],
-                warnings: vec!["the server has not checked this request, and may refuse it".into()],
-                numbers: Default::default(),
-                new_cluster: None,
-                summary_messages: vec![],
-                warning_messages: vec![],
-            };
-            self.show(&plan)?;
-            return Ok(None);
-        }
-        self.send(&request).await.map(Some)
+    ) -> Outcome<T> {
+        self.describe_if_dry_run(action)?;
+        self.send(&request).await
     }
 
-    /// Starts an operation and waits until it has succeeded. Returns `None` if `--dry-run` or
-    /// `--no-wait` has shown the plan or the operation instead.
-    pub async fn perform<O>(&self, request: Request<Operation, O>) -> Outcome<Option<Operation>> {
+    /// Ends a dry run with "would `action`", without asking the server.
+    pub(crate) fn describe_if_dry_run(&self, action: &str) -> Outcome<()> {
+        if !self.common.dry_run {
+            return Ok(());
+        }
+        self.end_with(&Plan {
+            kind: "immediate".into(),
+            summary: vec![format!("would {action}")],
+            steps: vec![],
+            warnings: vec!["the server has not checked this request, and may refuse it".into()],
+            numbers: Default::default(),
+            new_cluster: None,
+            summary_messages: vec![],
+            warning_messages: vec![],
+        })
+    }
+
+    /// Ends a dry run with the request's plan.
+    pub(crate) async fn plan_if_dry_run(&self, request: &RawRequest) -> Outcome<()> {
+        if self.common.dry_run {
+            self.preview(request).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the plan of a request that is about to be sent. A dry run ends with that plan.
+    pub(crate) async fn preview(&self, request: &RawRequest) -> Outcome<Plan> {
+        let plan = self.plan(request).await?;
+        if self.common.dry_run { self.end_with(&plan) } else { Ok(plan) }
+    }
+
+    /// Works like [`preview`](Self::preview), and prints the plan before the real request too.
+    pub(crate) async fn print_plan(&self, request: &RawRequest) -> Outcome<()> {
+        note(self.preview(request).await?.to_text());
+        Ok(())
+    }
+
+    fn end_with<T>(&self, plan: &Plan) -> Outcome<T> {
+        self.show(plan)?;
+        Err(Failure::done())
+    }
+
+    /// Starts an operation and waits until it has succeeded.
+    pub async fn perform<O>(&self, request: Request<Operation, O>) -> Outcome<Operation> {
         self.start_and_finish(&request).await
     }
 
@@ -126,47 +203,32 @@ impl Session {
     pub async fn perform_for_result<O: DeserializeOwned>(
         &self,
         request: Request<Operation, O>,
-    ) -> Outcome<Option<O>> {
-        Ok(self
-            .start_and_finish(&request)
-            .await?
-            .map(|operation| operation.result::<O>())
-            .transpose()?)
+    ) -> Outcome<O> {
+        Ok(self.start_and_finish(&request).await?.result()?)
     }
 
     /// Does the work of [`perform`](Self::perform) for a request of any type.
     fn start_and_finish<'a>(
         &'a self,
         request: &'a RawRequest,
-    ) -> LocalBoxFuture<'a, Outcome<Option<Operation>>> {
+    ) -> LocalBoxFuture<'a, Outcome<Operation>> {
         Box::pin(async move {
-            if self.common.dry_run {
-                self.show(&self.plan(request).await?)?;
-                return Ok(None);
-            }
-            let operation: Operation = self.send_raw(request, false).await?;
+            self.plan_if_dry_run(request).await?;
+            let operation = self.send_raw(request, false).await?;
             self.wait_for_operation(operation).await
         })
     }
 
     /// Waits until a started operation has succeeded. With `--no-wait`, it shows the operation and
-    /// returns `None`.
-    pub(crate) async fn wait_for_operation(
-        &self,
-        operation: Operation,
-    ) -> Outcome<Option<Operation>> {
+    /// ends the command.
+    pub(crate) async fn wait_for_operation(&self, operation: Operation) -> Outcome<Operation> {
         self.track_operation(&operation.id);
         if self.common.no_wait {
             self.show(&operation)?;
             note(format!("to follow the operation: mainstay operation watch {}", operation.id));
-            return Ok(None);
+            return Err(Failure::done());
         }
-        let ended = follow::until_ended(&self.client, operation).await?;
-        if ended.status == mainstay_api_types::OperationStatus::Succeeded {
-            Ok(Some(ended))
-        } else {
-            Err(Failure::from_operation(&ended))
-        }
+        follow::until_succeeded(&self.client, operation).await
     }
 
     pub(crate) fn is_dry_run(&self) -> bool {
@@ -232,8 +294,7 @@ impl Session {
                 "the command needs this install first; its own plan can be shown only afterwards"
                     .into(),
             );
-            self.show(&plan)?;
-            return Err(Failure::new(Exit::Done, ""));
+            return self.end_with(&plan);
         }
         let label = output::clean(&offer.label());
         let size = mainstay_model::amount::approximate_size(offer.download_bytes());
@@ -306,9 +367,7 @@ impl Session {
 
     /// Prints the server's warnings and converts its error. A missing token counts as wrong usage.
     pub(crate) fn check_reply<T>(&self, reply: Result<T>) -> Outcome<T> {
-        for warning in self.client.take_warnings() {
-            note(format!("warning: {warning}"));
-        }
+        note_warnings(&self.client.take_warnings());
         reply.map_err(|e| match e.kind {
             ErrorKind::Unauthenticated if !self.has_token => Failure::usage(format!(
                 "no token for {}: run `mainstay login`, or use --token or MAINSTAY_TOKEN",
@@ -347,11 +406,7 @@ impl Session {
     /// Prints the warnings of a request's plan, which name its side effects.
     pub(crate) async fn print_warnings(&self, request: &RawRequest) -> Outcome<()> {
         if !self.common.dry_run {
-            self.plan(request)
-                .await?
-                .warnings
-                .iter()
-                .for_each(|warning| note(format!("warning: {}", output::clean(warning))));
+            note_warnings(&self.plan(request).await?.warnings);
         }
         Ok(())
     }

@@ -4,21 +4,20 @@ use crate::{
     args::cluster::Allow,
     exit::{Exit, Failure, Outcome},
     input,
-    output::{Format, Show, card, grid, note, write},
+    output::{Format, Show, card, grid, note, text_or_dash, write},
     session::Session,
 };
-use futures::StreamExt;
 use mainstay_api_types::{AllowList, AllowListEntry, Credentials, SetAllowList, routes};
 use mainstay_model::{AllowEntry, allow_list};
 use std::net::IpAddr;
 
-pub(crate) async fn credentials(session: &Session, name: &str) -> Outcome {
+pub(crate) async fn credentials(session: &Session, name: &str) -> Outcome<()> {
     let credentials = session.get(routes::show_credentials(name)).await?;
     show_credentials(session, &credentials)?;
     if credentials.extra.is_none() && session.format() == Format::Table {
         note_closed_extra_endpoint(session, name).await;
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Says how to turn on the cluster's extra endpoint, if it has one that is off. The credentials are
@@ -42,35 +41,27 @@ pub fn show_credentials(session: &Session, credentials: &Credentials) -> Outcome
 }
 
 /// Prints the certificate as PEM in every output format, because it usually goes into a file.
-pub(crate) async fn ca_certificate(session: &Session) -> Outcome {
-    let (mut stream, ..) =
-        session.check_reply(session.client.download(&routes::show_ca_certificate()).await)?;
-    let mut pem = Vec::new();
-    while let Some(chunk) = stream.next().await {
-        pem.extend_from_slice(&chunk?);
-    }
-    write(&String::from_utf8_lossy(&pem))?;
-    Ok(Exit::Done)
+pub(crate) async fn ca_certificate(session: &Session) -> Outcome<()> {
+    let pem = session.download(&routes::show_ca_certificate()).await?;
+    write(&String::from_utf8_lossy(&pem))
 }
 
 /// Shows the cluster's allow-list, after changing it if the arguments ask for that.
-pub(crate) async fn allow(session: &Session, args: Allow) -> Outcome {
+pub(crate) async fn allow(session: &Session, args: Allow) -> Outcome<()> {
     let Some(list) = new_allow_list(session, &args).await? else {
-        session.show(&session.get(routes::show_allow_list(&args.name)).await?)?;
-        return Ok(Exit::Done);
+        return session.get_and_show(routes::show_allow_list(&args.name)).await;
     };
     let locked_out = ask_before_lockout(session, &args.name, &list).await?;
     let body = SetAllowList { allow_list: list, clear: args.clear };
-    if session.perform(routes::set_allow_list(&args.name, &body)).await?.is_some() {
-        session.show(&session.get(routes::show_allow_list(&args.name)).await?)?;
-        if let Some(own_address) = locked_out {
-            note(format!(
-                "to allow your own address again: mainstay cluster allow {} --add {own_address}",
-                args.name
-            ));
-        }
+    session.perform(routes::set_allow_list(&args.name, &body)).await?;
+    session.get_and_show(routes::show_allow_list(&args.name)).await?;
+    if let Some(own_address) = locked_out {
+        note(format!(
+            "to allow your own address again: mainstay cluster allow {} --add {own_address}",
+            args.name
+        ));
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Returns the caller's own address if the list leaves it out, after a user at a terminal has
@@ -170,7 +161,7 @@ impl Show for Credentials {
         let rows = [
             ("user", self.user.clone()),
             ("password", self.password.clone()),
-            ("database", self.database.clone().unwrap_or_else(|| "-".into())),
+            ("database", text_or_dash(&self.database)),
             ("host", self.host.clone()),
             ("port", self.port.to_string()),
             ("url", self.url.clone()),

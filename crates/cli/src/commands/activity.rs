@@ -5,7 +5,10 @@ use crate::{
     args::inspect::Activity,
     exit::{Exit, Failure, Outcome},
     input,
-    output::{Show, bytes, cell, grid, local_time, note, or_dash, seconds, variant_name, yes_no},
+    output::{
+        Show, bytes, cell, grid, local_time, note, note_warnings, or_dash, seconds, text_or_dash,
+        variant_name, yes_no,
+    },
     session::Session,
 };
 use mainstay_api_types::{
@@ -29,7 +32,7 @@ struct Report {
     with_idle: bool,
 }
 
-pub(crate) async fn run(session: &Session, args: Activity) -> Outcome {
+pub(crate) async fn run(session: &Session, args: Activity) -> Outcome<()> {
     let period = input::parse_period(args.period)?;
     let activity = session.get(routes::list_db_sessions(&args.cluster)).await?;
     // With `--cancel` or `--terminate`, the command acts on that session and shows no report.
@@ -40,21 +43,18 @@ pub(crate) async fn run(session: &Session, args: Activity) -> Outcome {
         let route =
             if args.cancel.is_some() { routes::cancel_query } else { routes::terminate_session };
         let request = route(&args.cluster, &node, &id.to_string());
-        if session.send_or_plan(request, &format!("{verb} session {id} on {node}")).await?.is_some()
-        {
-            note(if args.cancel.is_some() {
-                format!("session {id} was asked to cancel its query")
-            } else {
-                format!("session {id} terminated")
-            });
-        }
-        return Ok(Exit::Done);
+        session.send_or_plan(request, &format!("{verb} session {id} on {node}")).await?;
+        note(if args.cancel.is_some() {
+            format!("session {id} was asked to cancel its query")
+        } else {
+            format!("session {id} terminated")
+        });
+        return Ok(());
     }
     // If the top queries or the largest items cannot be read, the other parts are still shown, and
     // the error is returned at the end.
-    let top_queries = session
-        .get(routes::show_top_queries(&args.cluster).with_query(&input::query_pairs(&period)))
-        .await;
+    let top_queries =
+        session.get(routes::show_top_queries(&args.cluster).with_optional_query(&period)).await;
     // The keys of shards are not listed.
     let has_shards = !cluster::get(session, &args.cluster).await?.shards.is_empty();
     let largest = if has_shards {
@@ -69,14 +69,14 @@ pub(crate) async fn run(session: &Session, args: Activity) -> Outcome {
         largest: largest.as_ref().ok().cloned().flatten(),
         with_idle: args.idle,
     })?;
-    activity.warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
+    note_warnings(&activity.warnings);
     if let Some(setting) = top_queries?.needs_setting {
         note(format!(
             "queries are not recorded; to record them: mainstay cluster settings {0} --set {setting}, then mainstay cluster restart {0}",
             args.cluster
         ));
     }
-    largest.map(|_| Exit::Done)
+    largest.map(drop)
 }
 
 /// Returns the name of the only node that has a session with this ID.
@@ -174,7 +174,7 @@ impl Report {
             } else {
                 format!("blocked by {waits_for}")
             };
-            let database = or_dash(session.database.clone(), String::from);
+            let database = text_or_dash(&session.database);
             let blocking = Some(count_blocked(session)).filter(|n| *n > 0);
             let blocking = or_dash(blocking, |n| pluralize(n, "session"));
             let application =
@@ -204,8 +204,7 @@ fn prepared_section(transactions: &[PreparedTransaction]) -> String {
         transactions,
         |transaction: &PreparedTransaction| {
             let age = or_dash(transaction.seconds, |age| seconds(age as f64));
-            let [user, database] = [&transaction.user, &transaction.database]
-                .map(|name| or_dash(name.clone(), String::from));
+            let [user, database] = [&transaction.user, &transaction.database].map(text_or_dash);
             vec![
                 transaction.name.clone(),
                 transaction.node.clone(),
@@ -231,7 +230,7 @@ fn top_queries_section(top: &TopQueries) -> String {
         &top.queries[..top.queries.len().min(MAX_ROWS)],
         |stats: &QueryStats| {
             let rows = or_dash(stats.rows, |rows| rows.to_string());
-            let database = or_dash(stats.database.clone(), String::from);
+            let database = text_or_dash(&stats.database);
             vec![
                 stats.id.clone(),
                 seconds(stats.total_seconds),

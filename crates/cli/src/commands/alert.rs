@@ -2,69 +2,55 @@
 
 use crate::{
     args::notifier::{self, AlertVerb, State},
-    exit::{Exit, Outcome},
-    output::{Row, Show, WithLinks, card, local_time, or_dash, variant_name},
+    exit::Outcome,
+    output::{Row, Show, WithLinks, card, local_time, or_dash, text_or_dash, variant_name},
     session::Session,
 };
 use mainstay_api_types::{Alert, PatchThresholds, Threshold, routes};
 
-pub(crate) async fn run(session: &Session, verb: AlertVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: AlertVerb) -> Outcome<()> {
     match verb {
-        AlertVerb::List { filter, state } => {
-            list(session, filter.cluster.as_deref(), state).await?
-        }
-        AlertVerb::Show(args) => {
-            show(session, session.get(routes::show_alert(&args.alert)).await?)?
-        }
-        AlertVerb::Acknowledge(args) => acknowledge(session, &args.alert).await?,
-        AlertVerb::Thresholds(args) => thresholds(session, args).await?,
+        AlertVerb::List { filter, state } => list(session, filter.cluster, state).await,
+        AlertVerb::Show(args) => show(session, session.get(routes::show_alert(&args.alert)).await?),
+        AlertVerb::Acknowledge(args) => acknowledge(session, &args.alert).await,
+        AlertVerb::Thresholds(args) => thresholds(session, args).await,
     }
-    Ok(Exit::Done)
 }
 
 fn show(session: &Session, alert: Alert) -> Outcome<()> {
     session.show(&WithLinks { value: alert, server: session.client.server() })
 }
 
-async fn list(session: &Session, cluster: Option<&str>, state: State) -> Outcome<()> {
+async fn list(session: &Session, cluster: Option<String>, state: State) -> Outcome<()> {
     let state = match state {
         State::Open => "open",
         State::Cleared => "cleared",
         State::All => "all",
     };
-    let query: Vec<_> =
-        std::iter::once(("state", state)).chain(cluster.map(|name| ("cluster", name))).collect();
-    session.show(&session.list(routes::list_alerts().with_query(&query)).await?)
+    let request = routes::list_alerts().with_query(&[("state", state)]);
+    session.list_and_show(request.with_optional_query(&[("cluster", cluster)])).await
 }
 
 async fn acknowledge(session: &Session, id: &str) -> Outcome<()> {
     let request = routes::acknowledge_alert(id);
-    if let Some(alert) = session.send_or_plan(request, &format!("acknowledge alert {id}")).await? {
-        show(session, alert)?;
-    }
-    Ok(())
+    show(session, session.send_or_plan(request, &format!("acknowledge alert {id}")).await?)
 }
 
 /// Applies `--set` and `--reset`, if given, and shows the thresholds. In the request, `None` resets
 /// a threshold.
 async fn thresholds(session: &Session, args: notifier::Thresholds) -> Outcome<()> {
-    let query = Vec::from_iter(args.cluster.as_deref().map(|name| ("cluster", name)));
+    let query = [("cluster", args.cluster)];
     let set = args.set.into_iter().map(|(name, value)| (name, Some(value)));
     let changes = PatchThresholds {
         thresholds: set.chain(args.reset.concat().into_iter().map(|name| (name, None))).collect(),
     };
-    let current = match changes.thresholds.is_empty() {
-        true => Some(session.get(routes::show_thresholds().with_query(&query)).await?),
-        false => {
-            session
-                .send_or_plan(
-                    routes::patch_thresholds(&changes).with_query(&query),
-                    "change the alert thresholds",
-                )
-                .await?
-        }
+    let current = if changes.thresholds.is_empty() {
+        session.get(routes::show_thresholds().with_optional_query(&query)).await?
+    } else {
+        let request = routes::patch_thresholds(&changes).with_optional_query(&query);
+        session.send_or_plan(request, "change the alert thresholds").await?
     };
-    current.map_or(Ok(()), |current| session.show(&current.thresholds))
+    session.show(&current.thresholds)
 }
 
 impl Row for Threshold {
@@ -86,8 +72,8 @@ impl Row for Alert {
             self.object_name.clone(),
             local_time(self.raised_at),
             self.state.clone(),
-            self.acknowledged_by.clone().unwrap_or_else(|| "-".into()),
-            self.severity.clone().unwrap_or_else(|| "-".into()),
+            text_or_dash(&self.acknowledged_by),
+            text_or_dash(&self.severity),
             self.sentence.clone(),
         ]
     }
@@ -99,13 +85,13 @@ impl Show for WithLinks<'_, Alert> {
         let mut fields = vec![
             ("id", alert.id.clone()),
             ("kind", variant_name(&alert.kind)),
-            ("severity", alert.severity.clone().unwrap_or_else(|| "-".into())),
+            ("severity", text_or_dash(&alert.severity)),
             ("object", format!("{} {}", alert.object_kind, alert.object_name)),
             ("message", alert.sentence.clone()),
             ("state", alert.state.clone()),
             ("raised", local_time(alert.raised_at)),
             ("acknowledged", or_dash(alert.acknowledged_at, local_time)),
-            ("acknowledged by", alert.acknowledged_by.clone().unwrap_or_else(|| "-".into())),
+            ("acknowledged by", text_or_dash(&alert.acknowledged_by)),
             ("resolved", or_dash(alert.cleared_at, local_time)),
         ];
         let link = alert.manual_path.as_ref().map(|path| format!("{}{path}", self.server));

@@ -11,14 +11,13 @@ use mainstay_api_types::{
 };
 use mainstay_model::assertion::CHECK_PREFIX;
 
-pub(crate) async fn run(session: &Session, args: AssertionsArgs) -> Outcome {
+pub(crate) async fn run(session: &Session, args: AssertionsArgs) -> Outcome<()> {
     if args.try_now {
         return try_now(session, &args).await;
     }
     let new = new_assertion(&args)?;
     if new.is_none() && args.remove.is_none() {
-        session.show(&session.get(routes::list_assertions(&args.name)).await?)?;
-        return Ok(Exit::Done);
+        return session.get_and_show(routes::list_assertions(&args.name)).await;
     }
     let assertions = apply_changes(
         session.get(routes::list_assertions(&args.name)).await?.assertions,
@@ -26,15 +25,12 @@ pub(crate) async fn run(session: &Session, args: AssertionsArgs) -> Outcome {
         new.clone(),
     )?;
     let request = routes::set_assertions(&args.name, &SetAssertions { assertions });
-    if session.is_dry_run() {
-        session.show(&session.plan(&request).await?)?;
-        return Ok(Exit::Done);
-    }
+    session.plan_if_dry_run(&request).await?;
     session.show(&session.send(&request).await?)?;
     if let Some(saved) = new {
         note(try_saved(session, &args.name, saved).await);
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Tries a saved assertion on the live data, and returns the message for the user. A mistake would
@@ -99,19 +95,12 @@ fn apply_changes(
 }
 
 /// Runs the assertion in the arguments on the live data, or else all saved ones. Nothing is saved.
-async fn try_now(session: &Session, args: &AssertionsArgs) -> Outcome {
+async fn try_now(session: &Session, args: &AssertionsArgs) -> Outcome<()> {
     let body = TryAssertions { assertions: new_assertion(args)?.map(|assertion| vec![assertion]) };
-    let Some(tried) = session
-        .send_or_describe(
-            routes::try_assertions(&args.name, &body),
-            "run the assertions on the live data",
-        )
-        .await?
-    else {
-        return Ok(Exit::Done);
-    };
+    let request = routes::try_assertions(&args.name, &body);
+    let tried = session.send_or_describe(request, "run the assertions on the live data").await?;
     session.show(&tried)?;
-    Ok(if tried.ok { Exit::Done } else { Exit::Failed })
+    if tried.ok { Ok(()) } else { Err(Failure::new(Exit::Failed, "")) }
 }
 
 impl Show for Assertions {

@@ -2,7 +2,7 @@
 
 use crate::{
     args::attach::Attach,
-    exit::{Exit, Outcome},
+    exit::Outcome,
     input,
     output::{Format, Show, clean, note, write},
     session::Session,
@@ -11,7 +11,7 @@ use mainstay_api_types::{AttachCluster, RestoreSteps, routes};
 use mainstay_model::backup::RestoreStep;
 use std::io::IsTerminal;
 
-pub(crate) async fn attach(session: &Session, args: Attach) -> Outcome {
+pub(crate) async fn attach(session: &Session, args: Attach) -> Outcome<()> {
     let body = AttachCluster {
         name: args.name.clone(),
         engine: args.engine,
@@ -21,15 +21,12 @@ pub(crate) async fn attach(session: &Session, args: Attach) -> Outcome {
             .map(|password| password.reveal().into()),
         schedule: args.schedule.to_request(),
     };
-    let Some(result) = session.perform_for_result(routes::attach_cluster(&body)).await? else {
-        return Ok(Exit::Done);
-    };
-    session.show(&session.get(routes::show_cluster(result.cluster.as_str())).await?)?;
+    session.perform_and_show(routes::attach_cluster(&body)).await?;
     note(format!(
         "next: mainstay backup create {0}; to see the schedule: mainstay schedule show {0}",
         args.name
     ));
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Shows the steps of a manual restore. A user at a terminal gets one step at a time.

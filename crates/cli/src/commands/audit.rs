@@ -2,79 +2,54 @@
 
 use crate::{
     args::audit::{AuditFilters, AuditVerb},
-    exit::{Exit, Failure, Outcome},
+    exit::Outcome,
     input,
-    output::{Row, Show, local_time, note},
+    output::{Row, Show, local_time, note, text_or_dash},
     session::Session,
 };
-use futures::StreamExt;
-use mainstay_api_types::{AuditEntry, AuditVerified, routes};
+use mainstay_api_types::{
+    AuditEntry, AuditVerified,
+    request::{Download, Request},
+    routes,
+};
 use std::path::Path;
 
-pub(crate) async fn run(session: &Session, verb: AuditVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: AuditVerb) -> Outcome<()> {
     match verb {
-        AuditVerb::List(filters) => session.show(
-            &session.list(routes::list_audit().with_query(&query(&parse_times(filters)?))).await?,
-        )?,
+        AuditVerb::List(filters) => {
+            let query = to_query(filters)?;
+            session.list_and_show(routes::list_audit().with_optional_query(&query)).await
+        }
         AuditVerb::Export { file, format, filters } => {
-            export(session, &file, &format, &parse_times(filters)?).await?
+            let request = routes::export_audit().with_optional_query(&to_query(filters)?);
+            export(session, request.with_query(&[("format", &format)]), &file).await
         }
         AuditVerb::Verify => {
-            if let Some(verified) =
-                session.send_or_describe(routes::verify_audit(), "verify the audit log").await?
-            {
-                session.show(&verified)?;
-            }
+            let request = routes::verify_audit();
+            session.show(&session.send_or_describe(request, "verify the audit log").await?)
         }
     }
-    Ok(Exit::Done)
 }
 
-/// Converts `--since` and `--until` to the API's format.
-fn parse_times(filters: AuditFilters) -> Outcome<AuditFilters> {
-    Ok(AuditFilters {
-        since: input::parse_time_or_age("--since", filters.since)?,
-        until: input::parse_time_or_age("--until", filters.until)?,
-        ..filters
-    })
+fn to_query(filters: AuditFilters) -> Outcome<Vec<(&'static str, Option<String>)>> {
+    Ok(vec![
+        ("actor", filters.actor),
+        ("action", filters.action),
+        ("object", filters.object),
+        ("result", filters.result),
+        ("from", filters.from),
+        ("since", input::parse_time_or_age("--since", filters.since)?),
+        ("until", input::parse_time_or_age("--until", filters.until)?),
+    ])
 }
 
-fn query(filters: &AuditFilters) -> Vec<(&str, &str)> {
-    let pairs = [
-        ("actor", &filters.actor),
-        ("action", &filters.action),
-        ("object", &filters.object),
-        ("result", &filters.result),
-        ("from", &filters.from),
-        ("since", &filters.since),
-        ("until", &filters.until),
-    ];
-    pairs.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))).collect()
-}
-
-async fn export(
-    session: &Session,
-    file: &Path,
-    format: &str,
-    filters: &AuditFilters,
-) -> Outcome<()> {
-    if file.exists() && !session.common.yes {
-        return Err(Failure::usage(format!(
-            "{} already exists; use --yes to replace it",
-            file.display()
-        )));
-    }
+async fn export(session: &Session, request: Request<Download>, file: &Path) -> Outcome<()> {
+    super::download::refuse_existing(session, file)?;
     if session.is_dry_run() {
         note(format!("would write the audit log to {}", file.display()));
         return Ok(());
     }
-    let query = [query(filters), vec![("format", format)]].concat();
-    let (mut stream, ..) = session
-        .check_reply(session.client.download(&routes::export_audit().with_query(&query)).await)?;
-    let mut bytes = Vec::new();
-    while let Some(chunk) = stream.next().await {
-        bytes.extend_from_slice(&chunk?);
-    }
+    let bytes = session.download(&request).await?;
     // `write_secret` syncs the file's directory, so a bare file name needs `./` before it.
     crate::data_dir::write_secret(&Path::new(".").join(file), &bytes)
         .map_err(|e| e.context(file.display()))?;
@@ -100,9 +75,9 @@ impl Row for AuditEntry {
         vec![
             local_time(self.at),
             actor,
-            self.from.clone().unwrap_or_else(|| "-".into()),
+            text_or_dash(&self.from),
             self.action.clone(),
-            self.project_name.clone().unwrap_or_else(|| "-".into()),
+            text_or_dash(&self.project_name),
             object,
             self.result.clone(),
             self.detail.clone(),

@@ -6,41 +6,38 @@ use crate::{
     exit::{Exit, Failure, Outcome},
     output::{
         Format, Row, Show, bytes, card, check_result, clean, grid, local_time, note, or_dash,
-        seconds, status_name, variant_name, yes_no,
+        seconds, status_name, text_or_dash, variant_name, yes_no,
     },
     session::Session,
 };
 use mainstay_api_types::{
-    Backup, Commands, Confirm, CopyBackup, CopyCommands, CreateBackup, Operation, request::Request,
-    routes,
+    Backup, Commands, Confirm, CopyBackup, CopyCommands, CreateBackup, request::Request, routes,
 };
 use mainstay_model::{
-    BackupId,
     backup::{BackupKind, BackupStatus, COMPLETE_CHECK, Verification},
     open_enum::OpenEnum,
 };
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
 
-pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome<()> {
     match verb {
         Verb::Create(args) => create(session, args).await,
         Verb::List { filter, status, kind } => {
-            list(session, filter.cluster, &[("status", status), ("kind", kind)]).await
+            let request = filter
+                .cluster
+                .as_deref()
+                .map_or_else(routes::list_backups, routes::list_cluster_backups);
+            let request = request.with_optional_query(&[("status", status), ("kind", kind)]);
+            session.show(&BackupList(session.list(request).await?))
         }
         Verb::Show(args) => show(session, &resolve(session, args).await?).await,
         Verb::Verify(args) => {
-            show_after(session, routes::verify_backup(&resolve(session, args).await?), |result| {
-                result.backup
-            })
-            .await
+            session.perform_and_show(routes::verify_backup(&resolve(session, args).await?)).await
         }
         Verb::Drill(args) => {
-            show_after(session, routes::drill_backup(&resolve(session, args).await?), |result| {
-                result.backup
-            })
-            .await
+            session.perform_and_show(routes::drill_backup(&resolve(session, args).await?)).await
         }
-        Verb::Drills { cluster } => super::restore_tests::list(session, &cluster).await,
+        Verb::Drills { cluster } => session.list_and_show(routes::list_drills(&cluster)).await,
         Verb::Download(args) => download::run(session, args).await,
         Verb::Delete(args) => delete(session, &args.backup).await,
         Verb::Undelete(args) => {
@@ -50,15 +47,9 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
             change(session, routes::pin_backup, &resolve(session, args).await?, "pin").await
         }
         Verb::Copy(args) => {
-            show_after(
-                session,
-                routes::copy_backup(
-                    &resolve(session, args.backup).await?,
-                    &CopyBackup { storage: args.storage },
-                ),
-                |result| result.backup,
-            )
-            .await
+            let backup = resolve(session, args.backup).await?;
+            let body = CopyBackup { storage: args.storage };
+            session.perform_and_show(routes::copy_backup(&backup, &body)).await
         }
         Verb::Unpin(args) => change(session, routes::unpin_backup, &args.backup, "unpin").await,
         // The first option that is given decides: `--save-kit`, then `--delete-earlier`.
@@ -76,21 +67,8 @@ async fn get(session: &Session, id: &str) -> Outcome<Backup> {
     session.get(routes::show_backup(id)).await
 }
 
-async fn list(
-    session: &Session,
-    cluster: Option<String>,
-    filters: &[(&str, Option<String>)],
-) -> Outcome {
-    let request =
-        cluster.as_deref().map_or_else(routes::list_backups, routes::list_cluster_backups);
-    let filters: Vec<(&str, &str)> =
-        filters.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
-    session.show(&BackupList(session.list(request.with_query(&filters)).await?))?;
-    Ok(Exit::Done)
-}
-
 /// Shows a backup. The text output adds the commands that restore it without Mainstay.
-async fn show(session: &Session, id: &str) -> Outcome {
+async fn show(session: &Session, id: &str) -> Outcome<()> {
     let backup = get(session, id).await?;
     session.show(&backup)?;
     if session.format() == Format::Table && backup.copies.iter().any(|copy| copy.snapshot.is_some())
@@ -98,10 +76,10 @@ async fn show(session: &Session, id: &str) -> Outcome {
         let commands = session.get(routes::show_commands(id)).await?;
         crate::output::write(&format!("\n{}", commands.to_text()))?;
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
-async fn create(session: &Session, args: Create) -> Outcome {
+async fn create(session: &Session, args: Create) -> Outcome<()> {
     let body = CreateBackup {
         description: args.description,
         retention_days: args.retention_days,
@@ -112,7 +90,7 @@ async fn create(session: &Session, args: Create) -> Outcome {
         stop_nodes: args.stop_nodes,
     };
     let request = routes::create_backup(&args.cluster, &body);
-    let Some(result) = session.perform_for_result(request).await? else { return Ok(Exit::Done) };
+    let result = session.perform_for_result(request).await?;
     let backup = get(session, result.backup.as_str()).await?;
     session.show(&backup)?;
     if let Some(check) = backup.checks.iter().find(|c| c.name == COMPLETE_CHECK && c.failed()) {
@@ -134,7 +112,7 @@ async fn create(session: &Session, args: Create) -> Outcome {
         note(format!("warning: {message}; the off-site copy will be retried"));
     }
     note(format!("next: mainstay restore plan {} --to {}", backup.id, backup.cluster));
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Lists the copies that are not completed, each with its error.
@@ -157,26 +135,14 @@ fn describe_failed_copies(backup: &Backup) -> String {
         .join("; ")
 }
 
-/// Runs an operation, and shows the backup that its result names.
-async fn show_after<O: DeserializeOwned>(
-    session: &Session,
-    request: Request<Operation, O>,
-    backup: fn(O) -> BackupId,
-) -> Outcome {
-    let Some(result) = session.perform_for_result(request).await? else { return Ok(Exit::Done) };
-    session.show(&get(session, backup(result).as_str()).await?)?;
-    Ok(Exit::Done)
-}
-
-async fn delete(session: &Session, id: &str) -> Outcome {
+async fn delete(session: &Session, id: &str) -> Outcome<()> {
     let backup = get(session, id).await?;
     let request = routes::delete_backup(id, &Confirm { confirm: Some(backup.id.clone()) });
     session.confirm(&request, &backup.id).await?;
-    if session.perform(request).await?.is_some() {
-        session.show(&backup)?;
-        note(format!("backup {} deleted", backup.id));
-    }
-    Ok(Exit::Done)
+    session.perform(request).await?;
+    session.show(&backup)?;
+    note(format!("backup {} deleted", backup.id));
+    Ok(())
 }
 
 /// Sends a request that changes a backup, such as `pin`, and shows the backup.
@@ -185,11 +151,8 @@ async fn change(
     route: fn(&str) -> Request<Backup>,
     id: &str,
     verb: &str,
-) -> Outcome {
-    if let Some(backup) = session.send_or_plan(route(id), &format!("{verb} backup {id}")).await? {
-        session.show(&backup)?;
-    }
-    Ok(Exit::Done)
+) -> Outcome<()> {
+    session.send_and_show(route(id), &format!("{verb} backup {id}")).await
 }
 
 /// Names a backup's kind. The API also calls those `scheduled` that Mainstay made for its own work,
@@ -250,7 +213,7 @@ impl Show for BackupList {
         let header = [<Backup as Row>::HEADER, &["contains"][..]].concat();
         let row = |backup: &Backup| {
             let mut cells = backup.cells();
-            cells.push(backup.contents.clone().unwrap_or_else(|| "-".into()));
+            cells.push(text_or_dash(&backup.contents));
             cells
         };
         grid(&header, self.0.iter().map(row))
@@ -275,7 +238,7 @@ impl Show for Backup {
                     self.engine_build.as_deref(),
                 ),
             ),
-            ("position", self.position.clone().unwrap_or_else(|| "-".into())),
+            ("position", text_or_dash(&self.position)),
             ("size", or_dash(self.data_bytes, bytes)),
             ("data as of", or_dash(self.data_as_of, local_time)),
             ("created", local_time(self.created_at)),

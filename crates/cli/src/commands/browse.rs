@@ -2,15 +2,14 @@
 
 use crate::{
     args::inspect::Browse,
-    exit::{Exit, Outcome},
-    input,
+    exit::Outcome,
     output::{Show, bytes, clean, escaped, note, nullable, or_dash, verbatim_grid},
     session::Session,
 };
 use mainstay_api_types::{DataItem, DataItems, DataRows, routes};
 use mainstay_model::browse::truncate_chars;
 
-pub(crate) async fn run(session: &Session, args: Browse) -> Outcome {
+pub(crate) async fn run(session: &Session, args: Browse) -> Outcome<()> {
     let filter = (!args.filter.is_empty()).then(|| args.filter.join(" and "));
     let query = [
         ("name", args.name.clone()),
@@ -22,22 +21,20 @@ pub(crate) async fn run(session: &Session, args: Browse) -> Outcome {
     ];
     let next_cursor = match args.name {
         Some(_) => {
-            let page = session
-                .get(routes::browse_rows(&args.cluster).with_query(&input::query_pairs(&query)))
-                .await?;
+            let page =
+                session.get(routes::browse_rows(&args.cluster).with_optional_query(&query)).await?;
             session.show(&page).map(|()| page.next_cursor)?
         }
         None => {
-            let page = session
-                .get(routes::browse_data(&args.cluster).with_query(&input::query_pairs(&query)))
-                .await?;
+            let page =
+                session.get(routes::browse_data(&args.cluster).with_optional_query(&query)).await?;
             session.show(&page).map(|()| page.next_cursor)?
         }
     };
     if let Some(cursor) = next_cursor {
         note(format!("there is more; for the next page, add --cursor {cursor}"));
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 impl Show for DataItems {

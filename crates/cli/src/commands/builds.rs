@@ -39,11 +39,8 @@ pub fn warn_of_vulnerabilities<'a>(builds: impl IntoIterator<Item = &'a EngineBu
 }
 
 pub(crate) async fn update(session: &Session, engine: Option<String>) -> Outcome<()> {
-    let Some(result) =
-        session.perform_for_result(routes::update_engines(&UpdateEngines { engine })).await?
-    else {
-        return Ok(());
-    };
+    let result =
+        session.perform_for_result(routes::update_engines(&UpdateEngines { engine })).await?;
     session.show(&result)?;
     if !result.removed.is_empty() {
         note(format!(
@@ -104,7 +101,7 @@ pub(crate) async fn install(session: &Session, args: Install) -> Outcome<()> {
             ),
         ),
         Some(file) => {
-            let Some(uploaded) = upload(session, file).await? else { return Ok(()) };
+            let uploaded = upload(session, file).await?;
             let chosen = engine_specs(&args.engines, &args.with, &uploaded)
                 .iter()
                 .map(|spec| build::choose_build(spec, &uploaded))
@@ -128,7 +125,7 @@ pub(crate) async fn install(session: &Session, args: Install) -> Outcome<()> {
     if !session.is_dry_run() {
         session.plan(&request).await?.summary.iter().skip(1).for_each(|line| note(clean(line)));
     }
-    let Some(result) = session.perform_for_result(request).await? else { return Ok(()) };
+    let result = session.perform_for_result(request).await?;
     if result.repaired > 0 {
         note(format!(
             "repaired {}; restart the clusters that run on the build",
@@ -140,8 +137,8 @@ pub(crate) async fn install(session: &Session, args: Install) -> Outcome<()> {
     session.show(&installed)
 }
 
-/// Uploads a bundle in parts and returns its builds, or `None` in a dry run.
-async fn upload(session: &Session, file: &Path) -> Outcome<Option<Vec<EngineBuild>>> {
+/// Uploads a bundle in parts and returns its builds.
+async fn upload(session: &Session, file: &Path) -> Outcome<Vec<EngineBuild>> {
     let unreadable =
         |e: std::io::Error| Failure::usage(format!("cannot read {}: {e}", file.display()));
     let mut reader = tokio::fs::File::open(file).await.map_err(unreadable)?;
@@ -153,20 +150,11 @@ async fn upload(session: &Session, file: &Path) -> Outcome<Option<Vec<EngineBuil
         )));
     }
     let id = format!("{:032x}", rand::random::<u128>());
-    let import = routes::import_engine(&id);
-    if session.is_dry_run() {
-        session
-            .send_or_describe(
-                import,
-                &format!(
-                    "upload {} ({}) and install its builds",
-                    file.display(),
-                    approximate_size(metadata.len())
-                ),
-            )
-            .await?;
-        return Ok(None);
-    }
+    let size = approximate_size(metadata.len());
+    session.describe_if_dry_run(&format!(
+        "upload {} ({size}) and install its builds",
+        file.display()
+    ))?;
     let mut offset = 0;
     let bar = byte_bar(metadata.is_file().then_some(metadata.len()));
     loop {
@@ -182,14 +170,14 @@ async fn upload(session: &Session, file: &Path) -> Outcome<Option<Vec<EngineBuil
         if length < UPLOAD_PART_BYTES {
             drop(bar);
             note(format!("{} uploaded", approximate_size(offset)));
-            return Ok(Some(session.send(&import).await?.items));
+            return Ok(session.send(&routes::import_engine(&id)).await?.items);
         }
     }
 }
 
 /// Checks the files of the named builds, or of all installed ones. Changed files decide the exit
 /// code before a host that could not be checked does.
-pub(crate) async fn verify(session: &Session, engines: Vec<String>) -> Outcome {
+pub(crate) async fn verify(session: &Session, engines: Vec<String>) -> Outcome<()> {
     let builds = session.list(routes::list_engine_builds()).await?;
     let installed: Vec<EngineBuild> =
         builds.iter().filter(|build| !build.hosts.is_empty()).map(BuildOnHosts::build).collect();
@@ -214,7 +202,7 @@ pub(crate) async fn verify(session: &Session, engines: Vec<String>) -> Outcome {
     session.show(&checks)?;
     let changed = checks.iter().find(|check| check.state == BuildState::Changed);
     match changed.or_else(|| checks.iter().find(|check| check.state != BuildState::Intact)) {
-        None => Ok(Exit::Done),
+        None => Ok(()),
         Some(BuildCheck { build, host, .. }) if changed.is_some() => {
             let repair = format!("mainstay engine install {build} --host {host}");
             Err(Failure::new(
@@ -231,10 +219,10 @@ pub(crate) async fn verify(session: &Session, engines: Vec<String>) -> Outcome {
 }
 
 pub(crate) async fn remove(session: &Session, engine: &str) -> Outcome<()> {
-    match session.perform(routes::remove_engine(engine)).await? {
-        Some(result) if session.format() == Format::Json => session.show(&result),
-        Some(_) => crate::output::write(&format!("{} is removed", clean(engine))),
-        None => Ok(()),
+    let operation = session.perform(routes::remove_engine(engine)).await?;
+    match session.format() {
+        Format::Json => session.show(&operation),
+        _ => crate::output::write(&format!("{} is removed", clean(engine))),
     }
 }
 

@@ -6,19 +6,18 @@ use super::{
 };
 use crate::{
     args::cluster::{Create, Delete, ExtraEndpoint, Switch, SwitchArgs, Verb},
-    exit::{Exit, Failure, Outcome},
+    exit::{Failure, Outcome},
     input,
     output::{
         Format, Row, Show, card, cell, in_local_time, local_time, note, or_dash, seconds,
-        variant_name, yes_no,
+        variant_name, with_reason, yes_no,
     },
     session::Session,
 };
 use mainstay_api_types::{
-    AllowListEntry, Cluster, ClusterEvents, CreateCluster, DeleteCluster, Operation, PatchCluster,
-    Resync, SetExtraEndpoint, SetPointInTime,
+    AllowListEntry, Cluster, ClusterEvents, CreateCluster, DeleteCluster, PatchCluster, Resync,
+    SetExtraEndpoint, SetPointInTime, SetPooling,
     output::{ClusterOutput, NodeRebuilt, RebuildMethod},
-    request::Request,
     routes,
 };
 use mainstay_model::{
@@ -28,7 +27,7 @@ use mainstay_model::{
 use serde::Serialize;
 use std::net::IpAddr;
 
-pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome<()> {
     match verb {
         Verb::Create(args) => create(session, *args).await,
         Verb::Attach(args) => super::attached::attach(session, args).await,
@@ -42,13 +41,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
                 replication: serde_json::from_value(mode.into()).ok(),
                 ..PatchCluster::default()
             };
-            let changed = session
-                .send_or_plan(
-                    routes::patch_cluster(&cluster.name, &body),
-                    &format!("change the replication of {}", cluster.name),
-                )
-                .await?;
-            changed.map_or(Ok(Exit::Done), |changed| show_cluster(session, &changed))
+            let action = format!("change the replication of {}", cluster.name);
+            session.send_and_show(routes::patch_cluster(&cluster.name, &body), &action).await
         }
         Verb::Delete(args) => delete(session, args).await,
         Verb::Undelete(args) => recycle_bin::undelete(session, args).await,
@@ -56,7 +50,9 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
         Verb::Assertions(args) => assertions::run(session, args).await,
         Verb::Stop(args) => stop(session, &args.name).await,
         Verb::Start(args) if args.empty => start_empty(session, &args.cluster.name).await,
-        Verb::Start(args) => show_after(session, routes::start_cluster(&args.cluster.name)).await,
+        Verb::Start(args) => {
+            session.perform_and_show(routes::start_cluster(&args.cluster.name)).await
+        }
         Verb::Storages(args) => super::offsite::cluster_storages(session, args).await,
         Verb::Restart(args) => {
             super::resize::resize_or_restart(session, &args.cluster, None, args.timing).await
@@ -75,32 +71,24 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
         Verb::Slots(args) => super::db_user::run_slots(session, args).await,
         Verb::Reindex(args) => reindex(session, &args.name).await,
         Verb::Rotate(args) => rotate(session, &args.name).await,
-        Verb::MoveEndpoint(args) => show_after(session, routes::move_endpoint(&args.name)).await,
+        Verb::MoveEndpoint(args) => {
+            session.perform_and_show(routes::move_endpoint(&args.name)).await
+        }
         Verb::Pooling(args) => set_pooling(session, args).await,
         Verb::ExtraEndpoint(args) => set_or_show_extra_endpoint(session, args).await,
         Verb::Connect(args) => connect::run(session, args).await,
         Verb::Resync(args) => resync(session, &args.name, args.nodes.concat(), args.rewind).await,
         Verb::Repair(args) => super::repair::run(session, &args.cluster.name).await,
         Verb::Protect(args) => {
-            let on = args.state == Switch::On;
-            switch_feature(
-                session,
-                args,
-                PatchCluster { protected: Some(on), ..PatchCluster::default() },
-                "termination protection",
-            )
-            .await
+            let protected = Some(args.state == Switch::On);
+            let body = PatchCluster { protected, ..PatchCluster::default() };
+            switch_feature(session, args, body, "termination protection").await
         }
         Verb::Pitr(args) => pitr::run(session, args).await,
         Verb::Failover(args) => {
-            let on = args.state == Switch::On;
-            switch_feature(
-                session,
-                args,
-                PatchCluster { auto_failover: Some(on), ..PatchCluster::default() },
-                "automatic failover",
-            )
-            .await
+            let auto_failover = Some(args.state == Switch::On);
+            let body = PatchCluster { auto_failover, ..PatchCluster::default() };
+            switch_feature(session, args, body, "automatic failover").await
         }
         Verb::Credentials(args) => access::credentials(session, &args.name).await,
         Verb::CaCertificate => access::ca_certificate(session).await,
@@ -125,11 +113,10 @@ struct Overview {
     latest: ClusterEvents,
 }
 
-async fn show(session: &Session, name: &str) -> Outcome {
+async fn show(session: &Session, name: &str) -> Outcome<()> {
     let cluster = get(session, name).await?;
     let latest = session.get(routes::show_activity(&cluster.id)).await?;
-    session.show(&Overview { cluster, latest })?;
-    Ok(Exit::Done)
+    session.show(&Overview { cluster, latest })
 }
 
 impl Show for Overview {
@@ -145,12 +132,7 @@ impl Show for Overview {
     }
 }
 
-fn show_cluster(session: &Session, cluster: &Cluster) -> Outcome {
-    session.show(cluster)?;
-    Ok(Exit::Done)
-}
-
-async fn list(session: &Session, deleted: bool) -> Outcome {
+async fn list(session: &Session, deleted: bool) -> Outcome<()> {
     let query: &[(&str, &str)] = if deleted { &[("deleted", "true")] } else { &[] };
     let mut clusters = session.list(routes::list_clusters().with_query(query)).await?;
     // An older server marks a cluster in the recycle bin only with `deleted_until`.
@@ -178,10 +160,10 @@ async fn list(session: &Session, deleted: bool) -> Outcome {
     } else {
         session.show(&clusters)?;
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
-async fn create(session: &Session, mut args: Create) -> Outcome {
+async fn create(session: &Session, mut args: Create) -> Outcome<()> {
     let machines = super::provider::order(session, args.machines, &mut args.plan).await?;
     let body = CreateCluster {
         name: args.name.clone(),
@@ -214,10 +196,10 @@ async fn create(session: &Session, mut args: Create) -> Outcome {
     if body.machines.is_some() {
         session.announce(&request, true).await?;
     }
-    let Some(operation) = session.perform(request).await? else { return Ok(Exit::Done) };
+    let operation = session.perform(request).await?;
     let result = operation.result::<ClusterOutput>()?;
     let cluster = get(session, result.cluster.as_str()).await?;
-    show_cluster(session, &cluster)?;
+    session.show(&cluster)?;
     note(format!(
         "automatic backups are enabled; to see the schedule: mainstay schedule show {}",
         args.name
@@ -232,34 +214,22 @@ async fn create(session: &Session, mut args: Create) -> Outcome {
         ));
     }
     note(format!("next: mainstay cluster credentials {}", args.name));
-    Ok(Exit::Done)
-}
-
-/// Runs an operation, and shows its cluster.
-async fn show_after(session: &Session, request: Request<Operation, ClusterOutput>) -> Outcome {
-    let Some(result) = session.perform_for_result(request).await? else { return Ok(Exit::Done) };
-    show_cluster(session, &get(session, result.cluster.as_str()).await?)
+    Ok(())
 }
 
 /// Sets the pool mode. `off` is no `PoolMode`, so it parses to `None`, which turns pooling off.
-async fn set_pooling(session: &Session, args: crate::args::pooling::Pooling) -> Outcome {
+async fn set_pooling(session: &Session, args: crate::args::pooling::Pooling) -> Outcome<()> {
     let mode =
         serde_json::from_value(if args.mode == "on" { "transaction" } else { &args.mode }.into())
             .ok();
-    show_after(
-        session,
-        routes::set_pooling(
-            &args.cluster.name,
-            &mainstay_api_types::SetPooling { mode, size: args.size },
-        ),
-    )
-    .await
+    let body = SetPooling { mode, size: args.size };
+    session.perform_and_show(routes::set_pooling(&args.cluster.name, &body)).await
 }
 
-async fn set_or_show_extra_endpoint(session: &Session, args: ExtraEndpoint) -> Outcome {
+async fn set_or_show_extra_endpoint(session: &Session, args: ExtraEndpoint) -> Outcome<()> {
     if let Some(state) = args.state {
         let body = SetExtraEndpoint { enabled: state == Switch::On };
-        return show_after(session, routes::set_extra_endpoint(&args.name, &body)).await;
+        return session.perform_and_show(routes::set_extra_endpoint(&args.name, &body)).await;
     }
     let cluster = get(session, &args.name).await?;
     let Some(state) = describe_extra_endpoint(&cluster) else {
@@ -270,49 +240,44 @@ async fn set_or_show_extra_endpoint(session: &Session, args: ExtraEndpoint) -> O
     } else {
         session.show(&cluster)?;
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
-async fn reindex(session: &Session, name: &str) -> Outcome {
-    let Some(result) = session.perform_for_result(routes::reindex_cluster(name)).await? else {
-        return Ok(Exit::Done);
-    };
+async fn reindex(session: &Session, name: &str) -> Outcome<()> {
+    let result = session.perform_for_result(routes::reindex_cluster(name)).await?;
     note(format!("indexes rebuilt: {}", result.indexes));
-    show_cluster(session, &get(session, name).await?)
+    session.show(&get(session, name).await?)
 }
 
-async fn rotate(session: &Session, name: &str) -> Outcome {
-    let exit = show_after(session, routes::rotate_credentials(name)).await?;
-    if !session.is_dry_run() && !session.common.no_wait {
-        note(format!(
-            "the old password no longer works; to see the new one: mainstay cluster credentials {name}"
-        ));
-    }
-    Ok(exit)
+async fn rotate(session: &Session, name: &str) -> Outcome<()> {
+    session.perform_and_show(routes::rotate_credentials(name)).await?;
+    note(format!(
+        "the old password no longer works; to see the new one: mainstay cluster credentials {name}"
+    ));
+    Ok(())
 }
 
-async fn start_empty(session: &Session, name: &str) -> Outcome {
+async fn start_empty(session: &Session, name: &str) -> Outcome<()> {
     let cluster = get(session, name).await?;
     let request = routes::start_cluster_empty(
         name,
         &mainstay_api_types::Confirm { confirm: Some(cluster.name.clone()) },
     );
     session.confirm(&request, &cluster.name).await?;
-    show_after(session, request).await
+    session.perform_and_show(request).await
 }
 
-async fn stop(session: &Session, name: &str) -> Outcome {
+async fn stop(session: &Session, name: &str) -> Outcome<()> {
     let cluster = get(session, name).await?;
     let request = routes::stop_cluster(name);
     session.confirm(&request, &cluster.name).await?;
-    if session.perform(request).await?.is_some() {
-        show_cluster(session, &get(session, &cluster.id).await?)?;
-        note(format!("next: mainstay cluster start {}", cluster.name));
-    }
-    Ok(Exit::Done)
+    session.perform(request).await?;
+    session.show(&get(session, &cluster.id).await?)?;
+    note(format!("next: mainstay cluster start {}", cluster.name));
+    Ok(())
 }
 
-async fn delete(session: &Session, args: Delete) -> Outcome {
+async fn delete(session: &Session, args: Delete) -> Outcome<()> {
     if args.now {
         return recycle_bin::purge(session, &args.name).await;
     }
@@ -327,18 +292,18 @@ async fn delete(session: &Session, args: Delete) -> Outcome {
     };
     let request = routes::delete_cluster(&args.name, &body);
     session.confirm(&request, &cluster.name).await?;
-    let Some(result) = session.perform_for_result(request).await? else { return Ok(Exit::Done) };
+    let result = session.perform_for_result(request).await?;
     let deleted = get(session, &cluster.id).await?;
     session.show(&deleted)?;
     super::provider::note_machines(&result.destroyed_machines, &result.kept_machines);
     if deleted.recoverability.to.is_some() {
         note(format!("to recreate the cluster: mainstay cluster undelete {}", cluster.name));
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Rebuilds replicas after a confirmation, and says how each one was rebuilt.
-async fn resync(session: &Session, name: &str, nodes: Vec<String>, rewind: bool) -> Outcome {
+async fn resync(session: &Session, name: &str, nodes: Vec<String>, rewind: bool) -> Outcome<()> {
     let cluster = get(session, name).await?;
     let request = routes::resync_cluster(
         name,
@@ -352,14 +317,14 @@ async fn resync(session: &Session, name: &str, nodes: Vec<String>, rewind: bool)
         return Err(refusal.into());
     }
     session.confirm(&request, &cluster.name).await?;
-    let Some(result) = session.perform_for_result(request).await? else { return Ok(Exit::Done) };
+    let result = session.perform_for_result(request).await?;
     let mut rebuilt = get(session, &cluster.id).await?;
     // The rebuilt nodes run, but the server clears their alerts only at its next check.
     rebuilt.alerts.retain(|alert| {
         alert.kind != AlertKind::NodeDown
             || result.nodes.iter().all(|node| node.as_str() != alert.object)
     });
-    show_cluster(session, &rebuilt)?;
+    session.show(&rebuilt)?;
     for NodeRebuilt { node, rebuild, .. } in result.rebuilt {
         let name = cluster
             .nodes
@@ -385,7 +350,7 @@ async fn resync(session: &Session, name: &str, nodes: Vec<String>, rewind: bool)
             ));
         }
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Turns a feature of the cluster on or off with the patch in `body`.
@@ -394,15 +359,10 @@ async fn switch_feature(
     args: SwitchArgs,
     body: PatchCluster,
     feature: &str,
-) -> Outcome {
+) -> Outcome<()> {
     let verb = if args.state == Switch::On { "enable" } else { "disable" };
-    let changed = session
-        .send_or_plan(
-            routes::patch_cluster(&args.name, &body),
-            &format!("{verb} {feature} of {}", args.name),
-        )
-        .await?;
-    changed.map_or(Ok(Exit::Done), |changed| show_cluster(session, &changed))
+    let action = format!("{verb} {feature} of {}", args.name);
+    session.send_and_show(routes::patch_cluster(&args.name, &body), &action).await
 }
 
 impl Row for Cluster {
@@ -463,8 +423,6 @@ fn describe_extra_endpoint(cluster: &Cluster) -> Option<String> {
 
 /// Returns the main fields of `cluster show`.
 fn main_fields(cluster: &Cluster) -> Vec<(&'static str, String)> {
-    let reason =
-        cluster.status_reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
     let is_local =
         cluster.endpoints.read_write.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
     let allowed = match &cluster.allow_list[..] {
@@ -486,7 +444,7 @@ fn main_fields(cluster: &Cluster) -> Vec<(&'static str, String)> {
             super::engine::with_build(&cluster.engine, &cluster.version, cluster.build.as_deref()),
         ),
         ("mode", mode(cluster)),
-        ("status", format!("{}{reason}", variant_name(&cluster.status))),
+        ("status", with_reason(variant_name(&cluster.status), &cluster.status_reason)),
         ("read-write", cluster.endpoints.read_write.url.clone()),
         ("read-only", or_dash(cluster.endpoints.read_only.as_ref(), |e| e.url.clone())),
         ("allowed addresses", allowed),

@@ -26,7 +26,7 @@ use tokio::{
     signal::unix::{Signal, SignalKind, signal},
 };
 
-pub(crate) async fn run(session: &Session, args: Connect) -> Outcome {
+pub(crate) async fn run(session: &Session, args: Connect) -> Outcome<()> {
     if session.is_dry_run() {
         return Err(Failure::usage("--dry-run cannot be used with a console"));
     }
@@ -61,13 +61,10 @@ pub(crate) async fn run(session: &Session, args: Connect) -> Outcome {
     } else {
         Some(("full", "true"))
     };
-    let query = Vec::from_iter(
-        mode.into_iter().chain(args.database.as_deref().map(|name| ("database", name))),
-    );
-    let mut terminal = session
-        .client
-        .terminal(&routes::open_terminal(&args.name, &node).with_query(&query))
-        .await?;
+    let request = routes::open_terminal(&args.name, &node)
+        .with_query(mode.as_slice())
+        .with_optional_query(&[("database", args.database.as_deref())]);
+    let mut terminal = session.client.terminal(&request).await?;
     let ConsoleOutput::Opened(opened) = terminal.next().await?.ok_or_else(closed_early)? else {
         return Err(closed_early().into());
     };
@@ -91,9 +88,9 @@ fn line(text: String) -> ConsoleInput {
 }
 
 /// Converts the end of a console to an exit code. A normal close is not a failure.
-fn exit_for(ended: &ConsoleEnded) -> Outcome {
+fn exit_for(ended: &ConsoleEnded) -> Outcome<()> {
     let exit = match ended.code {
-        ErrorCode::Closed => return Ok(Exit::Done),
+        ErrorCode::Closed => return Ok(()),
         ErrorCode::NotAllowed => Exit::NotAllowed,
         ErrorCode::ServerStops => Exit::Unreachable,
         _ => Exit::Failed,
@@ -118,7 +115,7 @@ async fn run_interactive(
     mut terminal: Terminal,
     opened: &ConsoleOpened,
     mut interrupts: Signal,
-) -> Outcome {
+) -> Outcome<()> {
     note(greeting(opened));
     let mut keyboard = Keyboard::open()?;
     let mut renderer = ConsoleRenderer::default();
@@ -140,7 +137,7 @@ async fn run_interactive(
                 Ok(Some(event)) => output::write_raw(renderer.render(&event))?,
                 Ok(None) => {
                     keyboard.restore_terminal(is_typing);
-                    return Ok(Exit::Done);
+                    return Ok(());
                 }
                 Err(e) => {
                     keyboard.restore_terminal(is_typing);
@@ -154,7 +151,7 @@ async fn run_interactive(
                     KeyboardInput::Interrupted => terminal.tell(&ConsoleInput::Cancel).await?,
                     KeyboardInput::Ended => {
                         keyboard.restore_terminal(false);
-                        return Ok(Exit::Done);
+                        return Ok(());
                     }
                 }
             }
@@ -174,7 +171,7 @@ enum LineOutcome {
 
 /// Sends standard input line by line, and stops at the first error. The `more` of a prompt says
 /// that the current statement is not complete yet.
-async fn run_script(mut terminal: Terminal, format: Format, mut interrupts: Signal) -> Outcome {
+async fn run_script(mut terminal: Terminal, format: Format, mut interrupts: Signal) -> Outcome<()> {
     let mut lines = Lines::new(BufReader::new(tokio::io::stdin()));
     let is_terminal = std::io::stdout().is_terminal();
     let mut printer = ConsolePrinter {
@@ -198,7 +195,7 @@ async fn run_script(mut terminal: Terminal, format: Format, mut interrupts: Sign
             Some(text) => text,
             // The last statement is run even if it has no semicolon.
             None if last_prompt.more => ";".into(),
-            None => return Ok(Exit::Done),
+            None => return Ok(()),
         };
         let is_final_semicolon = text == ";" && last_prompt.more;
         terminal.tell(&line(text)).await?;

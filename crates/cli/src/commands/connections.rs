@@ -3,8 +3,7 @@
 use crate::{
     args::connections::{Connections, Tls, TlsMode},
     exit::{Exit, Failure, Outcome},
-    input,
-    output::{Show, grid, local_time, note, or_dash, variant_name, yes_no},
+    output::{Show, grid, local_time, note_warnings, or_dash, text_or_dash, variant_name, yes_no},
     session::Session,
 };
 use mainstay_api_types::{
@@ -12,41 +11,36 @@ use mainstay_api_types::{
     SetTls, routes,
 };
 
-pub(crate) async fn tls(session: &Session, args: Tls) -> Outcome {
+pub(crate) async fn tls(session: &Session, args: Tls) -> Outcome<()> {
     let name = &args.cluster.name;
     if let Some(mode) = args.mode {
         let request = routes::set_tls(name, &SetTls { require_tls: mode == TlsMode::Require });
         if mode == TlsMode::Require {
             session.confirm_with_warnings(&request, name).await?;
         }
-        if session.perform(request).await?.is_none() {
-            return Ok(Exit::Done);
-        }
+        session.perform(request).await?;
     }
     let state = session.get(routes::show_tls(name)).await?;
     session.show(&state)?;
-    state.warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
+    note_warnings(&state.warnings);
     if args.mode == Some(TlsMode::Require) && !state.enforced {
         let message = "the setting is saved, but not every host has confirmed it; a host that does not answer gets it when it is back";
         return Err(Failure::new(Exit::Failed, message));
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
-pub(crate) async fn log(session: &Session, args: Connections) -> Outcome {
+pub(crate) async fn log(session: &Session, args: Connections) -> Outcome<()> {
     let query = [
         ("address", args.address),
         ("refused", args.refused.then(|| "true".into())),
         ("lines", args.lines.map(|lines| lines.to_string())),
     ];
-    let log = session
-        .get(
-            routes::show_connection_log(&args.cluster.name).with_query(&input::query_pairs(&query)),
-        )
-        .await?;
+    let request = routes::show_connection_log(&args.cluster.name).with_optional_query(&query);
+    let log = session.get(request).await?;
     session.show(&log)?;
-    log.warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
-    Ok(Exit::Done)
+    note_warnings(&log.warnings);
+    Ok(())
 }
 
 impl Show for ClusterTls {
@@ -94,7 +88,7 @@ fn logins_table(logins: &[LoginEntry]) -> String {
         vec![
             local_time(entry.last_at),
             entry.count.to_string(),
-            or_dash(entry.user.clone(), String::from),
+            text_or_dash(&entry.user),
             entry.address.clone(),
             variant_name(&entry.endpoint).replace('_', "-"),
             entry.host.clone(),

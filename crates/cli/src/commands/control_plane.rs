@@ -8,8 +8,7 @@ use crate::{
     session::Session,
 };
 use mainstay_api_types::{
-    ConfirmControlPlaneKit, ControlPlaneBackup, ControlPlaneBackups, Operation, OperationStatus,
-    routes,
+    ConfirmControlPlaneKit, ControlPlaneBackup, ControlPlaneBackups, Operation, routes,
 };
 use mainstay_drivers::wait::Wait;
 use mainstay_model::Error;
@@ -22,14 +21,11 @@ const MAX_STALL: Duration = Duration::from_secs(30 * 60);
 
 /// Lists Mainstay's own backups, after making new ones if `now` is set. Fails if a storage reports
 /// an error.
-pub(crate) async fn run(session: &Session, now: bool) -> Outcome {
-    let backups = if now {
+pub(crate) async fn run(session: &Session, now: bool) -> Outcome<()> {
+    let ControlPlaneBackups { items, key_saved_at, kit_missing_storages } = if now {
         back_up_and_wait(session).await?
     } else {
-        Some(session.get(routes::list_control_plane_backups()).await?)
-    };
-    let Some(ControlPlaneBackups { items, key_saved_at, kit_missing_storages }) = backups else {
-        return Ok(Exit::Done);
+        session.get(routes::list_control_plane_backups()).await?
     };
     session.show(&items)?;
     if key_saved_at.is_none() {
@@ -44,7 +40,7 @@ pub(crate) async fn run(session: &Session, now: bool) -> Outcome {
         ));
     }
     match items.iter().find_map(|backup| Some((backup, backup.error.as_ref()?))) {
-        None => Ok(Exit::Done),
+        None => Ok(()),
         Some((failed, reason)) => Err(Failure::new(
             Exit::Failed,
             format!("the backup of Mainstay itself to storage {} failed: {reason}", failed.storage),
@@ -52,25 +48,20 @@ pub(crate) async fn run(session: &Session, now: bool) -> Outcome {
     }
 }
 
-pub(crate) async fn delete_earlier(session: &Session) -> Outcome {
+pub(crate) async fn delete_earlier(session: &Session) -> Outcome<()> {
     let action = "delete the backups that earlier versions made of Mainstay itself";
-    if let Some(remaining) =
-        session.send_or_describe(routes::delete_earlier_control_plane_backups(), action).await?
-    {
-        session.show(&remaining.items)?;
-        note("only backups that need the recovery kit are left");
-    }
-    Ok(Exit::Done)
+    let remaining =
+        session.send_or_describe(routes::delete_earlier_control_plane_backups(), action).await?;
+    session.show(&remaining.items)?;
+    note("only backups that need the recovery kit are left");
+    Ok(())
 }
 
-/// Requests a backup, and waits until it was tried in each storage. Returns `None` in a dry run.
-async fn back_up_and_wait(session: &Session) -> Outcome<Option<ControlPlaneBackups>> {
-    let Some(before) = session
+/// Requests a backup, and waits until it was tried in each storage.
+async fn back_up_and_wait(session: &Session) -> Outcome<ControlPlaneBackups> {
+    let before = session
         .send_or_describe(routes::back_up_control_plane(), "back up Mainstay itself")
-        .await?
-    else {
-        return Ok(None);
-    };
+        .await?;
     let was_tried = |backup: &ControlPlaneBackup| {
         before
             .items
@@ -83,7 +74,7 @@ async fn back_up_and_wait(session: &Session) -> Outcome<Option<ControlPlaneBacku
         let backups = session.get(routes::list_control_plane_backups()).await?;
         let tried = backups.items.iter().filter(|backup| was_tried(backup)).count();
         if tried == backups.items.len() {
-            return Ok(Some(backups));
+            return Ok(backups);
         }
         wait.reset_on_change(tried as u64);
     }
@@ -103,25 +94,15 @@ struct KitWritten {
 /// Writes the recovery kit to a new file, and tells the server that its key is saved. With
 /// `rotates_key`, the key is replaced first, and the kit is saved before the wait for that
 /// operation.
-pub(crate) async fn save_kit(session: &Session, file: PathBuf, rotates_key: bool) -> Outcome {
+pub(crate) async fn save_kit(session: &Session, file: PathBuf, rotates_key: bool) -> Outcome<()> {
     refuse_existing(&file)?;
     let action = format!("write the recovery kit to {}", file.display());
     let mut rotation = None;
     if rotates_key {
-        rotation = session
-            .send_or_plan(
-                routes::rotate_control_plane_key(),
-                &format!("replace the key of the recovery kit, and {action}"),
-            )
-            .await?;
-        if rotation.is_none() {
-            return Ok(Exit::Done);
-        }
+        let action = format!("replace the key of the recovery kit, and {action}");
+        rotation = Some(session.send_or_plan(routes::rotate_control_plane_key(), &action).await?);
     }
-    let Some(kit) = session.send_or_describe(routes::export_control_plane_kit(), &action).await?
-    else {
-        return Ok(Exit::Done);
-    };
+    let kit = session.send_or_describe(routes::export_control_plane_kit(), &action).await?;
     write_key(&file, &serde_json::to_string_pretty(&kit).map_err(Error::internal)?).inspect_err(|_| {
         if rotates_key {
             note("warning: the key was replaced, but is not saved; repeat this command with another file and without --rotate-key");
@@ -146,7 +127,7 @@ pub(crate) async fn save_kit(session: &Session, file: PathBuf, rotates_key: bool
     note(
         "keep the file on another machine, and give it to administrators only: it opens the secrets of all projects",
     );
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Waits for the change of the key. Its operation is in the project that has the storages,
@@ -164,13 +145,8 @@ async fn wait_for_rotation(
         ));
         return Ok(());
     }
-    let ended =
-        follow::until_ended(&session.client.clone().in_project(Some(project)), operation).await?;
-    if ended.status == OperationStatus::Succeeded {
-        Ok(())
-    } else {
-        Err(Failure::from_operation(&ended))
-    }
+    let client = session.client.clone().in_project(Some(project));
+    follow::until_succeeded(&client, operation).await.map(drop)
 }
 
 impl Show for KitWritten {

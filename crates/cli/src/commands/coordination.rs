@@ -10,33 +10,29 @@ use mainstay_api_types::{
     ChangeCoordination, Cluster, Coordination, FailoverTimeline, HostFailover, routes,
 };
 
-pub(crate) async fn run(session: &Session, verb: CoordinationVerb) -> Outcome {
-    let coordination: Option<Coordination> = match verb {
-        CoordinationVerb::Show => Some(session.get(routes::show_coordination()).await?),
+pub(crate) async fn run(session: &Session, verb: CoordinationVerb) -> Outcome<()> {
+    match verb {
+        CoordinationVerb::Show => session.get_and_show(routes::show_coordination()).await,
         CoordinationVerb::Set { lease } => {
-            session
-                .send_or_plan(
-                    routes::change_coordination(&ChangeCoordination { lease_seconds: lease }),
-                    &format!("set the lease to {lease} s"),
-                )
-                .await?
+            let request = routes::change_coordination(&ChangeCoordination { lease_seconds: lease });
+            session.send_and_show(request, &format!("set the lease to {lease} s")).await
         }
         CoordinationVerb::Rebuild => {
-            session.send_or_describe(routes::rebuild_coordination(), "start etcd anew").await?
+            let request = routes::rebuild_coordination();
+            session.show(&session.send_or_describe(request, "start etcd anew").await?)
         }
-    };
-    coordination.map_or(Ok(()), |coordination| session.show(&coordination)).map(|()| Exit::Done)
+    }
 }
 
 /// Shows which nodes could take over, for `mainstay cluster show --explain-failover`.
-pub fn explain_failover(session: &Session, cluster: &Cluster) -> Outcome {
+pub fn explain_failover(session: &Session, cluster: &Cluster) -> Outcome<()> {
     let single_host = || {
         Failure::new(
             Exit::Conflict,
             "Mainstay has only one host, so nothing takes over if it is lost; see `mainstay host token`",
         )
     };
-    session.show(cluster.host_failover.as_ref().ok_or_else(single_host)?).map(|()| Exit::Done)
+    session.show(cluster.host_failover.as_ref().ok_or_else(single_host)?)
 }
 
 impl Show for HostFailover {

@@ -5,14 +5,14 @@ use crate::{
         Create, DatabaseArgs, DatabaseVerb, DbUserArgs, DeleteDatabase, Rotate, Set, Slots,
         UserVerb,
     },
-    exit::{Exit, Outcome},
+    exit::Outcome,
     input,
     output::{Row, bytes, local_time, note, or_dash, variant_name, yes_no},
     session::Session,
 };
 use mainstay_api_types::{
-    Confirm, CreateDatabase, CreateDbUser, Database, DbUser, PatchDbUser, ReplicationSlot,
-    RotateDbUser, routes,
+    Confirm, CreateDatabase, CreateDbUser, Database, DbUser, Operation, PatchDbUser,
+    ReplicationSlot, RotateDbUser, output::DbUserSet, request::Request, routes,
 };
 use mainstay_model::{
     Time,
@@ -21,16 +21,12 @@ use mainstay_model::{
 };
 
 /// Runs the verb, and then lists the databases of its cluster.
-pub(crate) async fn run_database(session: &Session, verb: DatabaseVerb) -> Outcome {
+pub(crate) async fn run_database(session: &Session, verb: DatabaseVerb) -> Outcome<()> {
     let cluster = match verb {
         DatabaseVerb::List(args) => args.cluster,
         DatabaseVerb::Create(DatabaseArgs { cluster, database }) => {
-            let Some(_) = session
-                .perform(routes::create_database(&cluster, &CreateDatabase { name: database }))
-                .await?
-            else {
-                return Ok(Exit::Done);
-            };
+            let body = CreateDatabase { name: database };
+            session.perform(routes::create_database(&cluster, &body)).await?;
             cluster
         }
         DatabaseVerb::Delete(DeleteDatabase {
@@ -41,9 +37,7 @@ pub(crate) async fn run_database(session: &Session, verb: DatabaseVerb) -> Outco
                 mainstay_api_types::DeleteDatabase { confirm: Some(database.clone()), skip_backup };
             let request = routes::delete_database(&cluster, &database, &body);
             session.confirm_with_warnings(&request, &database).await?;
-            let Some(result) = session.perform_for_result(request).await? else {
-                return Ok(Exit::Done);
-            };
+            let result = session.perform_for_result(request).await?;
             note(match (result.backup, result.until) {
                 (Some(backup), Some(until)) => format!(
                     "database {database} deleted after backup {backup}; to bring it back: mainstay restore extract --until {} --database {} --to {cluster}",
@@ -61,34 +55,19 @@ pub(crate) async fn run_database(session: &Session, verb: DatabaseVerb) -> Outco
             cluster
         }
     };
-    session.show(&session.list(routes::list_databases(&cluster)).await?).map(|()| Exit::Done)
+    session.list_and_show(routes::list_databases(&cluster)).await
 }
 
-pub(crate) async fn run_user(session: &Session, verb: UserVerb) -> Outcome {
+pub(crate) async fn run_user(session: &Session, verb: UserVerb) -> Outcome<()> {
     match verb {
-        UserVerb::Create(args) => create(session, args).await?,
-        UserVerb::Set(args) => set(session, args).await?,
-        UserVerb::List(args) => list(session, &args.cluster).await?,
-        UserVerb::Credentials(target) => credentials(session, &target).await?,
-        UserVerb::Rotate(args) => rotate(session, args).await?,
-        UserVerb::EndOverlap(target) => {
-            let request = routes::end_db_user_overlap(&target.cluster, &target.user);
-            if session.perform(request).await?.is_some() {
-                list(session, &target.cluster).await?;
-            }
-        }
-        UserVerb::Disable(target) => {
-            let request = routes::disable_db_user(&target.cluster, &target.user);
-            if session.perform(request).await?.is_some() {
-                list(session, &target.cluster).await?;
-            }
-        }
-        UserVerb::Enable(target) => {
-            let request = routes::enable_db_user(&target.cluster, &target.user);
-            if session.perform(request).await?.is_some() {
-                list(session, &target.cluster).await?;
-            }
-        }
+        UserVerb::Create(args) => create(session, args).await,
+        UserVerb::Set(args) => set(session, args).await,
+        UserVerb::List(args) => list(session, &args.cluster).await,
+        UserVerb::Credentials(target) => credentials(session, &target).await,
+        UserVerb::Rotate(args) => rotate(session, args).await,
+        UserVerb::EndOverlap(target) => change(session, routes::end_db_user_overlap, &target).await,
+        UserVerb::Disable(target) => change(session, routes::disable_db_user, &target).await,
+        UserVerb::Enable(target) => change(session, routes::enable_db_user, &target).await,
         UserVerb::Delete(target) => {
             let request = routes::delete_db_user(
                 &target.cluster,
@@ -96,17 +75,25 @@ pub(crate) async fn run_user(session: &Session, verb: UserVerb) -> Outcome {
                 &Confirm { confirm: Some(target.user.clone()) },
             );
             session.confirm_with_warnings(&request, &target.user).await?;
-            if session.perform(request).await?.is_some() {
-                note(format!("user {} deleted", target.user));
-                list(session, &target.cluster).await?;
-            }
+            session.perform(request).await?;
+            note(format!("user {} deleted", target.user));
+            list(session, &target.cluster).await
         }
     }
-    Ok(Exit::Done)
 }
 
 async fn list(session: &Session, cluster: &str) -> Outcome<()> {
-    session.show(&session.list(routes::list_db_users(cluster)).await?)
+    session.list_and_show(routes::list_db_users(cluster)).await
+}
+
+/// Runs an operation on a user, and then lists the users of its cluster.
+async fn change(
+    session: &Session,
+    route: fn(&str, &str) -> Request<Operation, DbUserSet>,
+    target: &DbUserArgs,
+) -> Outcome<()> {
+    session.perform(route(&target.cluster, &target.user)).await?;
+    list(session, &target.cluster).await
 }
 
 async fn credentials(session: &Session, target: &DbUserArgs) -> Outcome<()> {
@@ -131,11 +118,7 @@ async fn create(
         expires: expiry_for_api(expires)?,
         accept_vulnerabilities: limits.accept_vulnerabilities,
     };
-    let Some(result) =
-        session.perform_for_result(routes::create_db_user(&target.cluster, &body)).await?
-    else {
-        return Ok(());
-    };
+    let result = session.perform_for_result(routes::create_db_user(&target.cluster, &body)).await?;
     let needs_restart = result.restart_needed;
     if needs_restart && restart {
         session.perform(routes::restart_cluster(&target.cluster)).await?;
@@ -165,7 +148,7 @@ async fn set(session: &Session, args: Set) -> Outcome<()> {
     let cluster = &args.target.cluster;
     let request = routes::set_db_user(cluster, &args.target.user, &body);
     session.print_warnings(&request).await?;
-    let Some(result) = session.perform_for_result(request).await? else { return Ok(()) };
+    let result = session.perform_for_result(request).await?;
     if result.restart_needed && args.restart {
         session.perform(routes::restart_cluster(cluster)).await?;
     } else if result.restart_needed {
@@ -194,7 +177,7 @@ async fn rotate(session: &Session, Rotate { target, overlap }: Rotate) -> Outcom
     if overlap.is_some() {
         session.print_warnings(&request).await?;
     }
-    let Some(_) = session.perform(request).await? else { return Ok(()) };
+    session.perform(request).await?;
     credentials(session, &target).await?;
     if let Some(seconds) = overlap {
         let time = format_duration(u64::from(seconds) * 1000);
@@ -205,18 +188,14 @@ async fn rotate(session: &Session, Rotate { target, overlap }: Rotate) -> Outcom
     Ok(())
 }
 
-pub(crate) async fn run_slots(session: &Session, args: Slots) -> Outcome {
+pub(crate) async fn run_slots(session: &Session, args: Slots) -> Outcome<()> {
     if let Some(slot) = args.delete {
         let request =
             routes::delete_slot(&args.cluster, &slot, &Confirm { confirm: Some(slot.clone()) });
         session.confirm(&request, &slot).await?;
-        let Some(_) =
-            session.send_or_plan(request, &format!("delete the replication slot {slot}")).await?
-        else {
-            return Ok(Exit::Done);
-        };
+        session.send_or_plan(request, &format!("delete the replication slot {slot}")).await?;
     }
-    session.show(&session.list(routes::list_slots(&args.cluster)).await?).map(|()| Exit::Done)
+    session.list_and_show(routes::list_slots(&args.cluster)).await
 }
 
 impl Row for Database {

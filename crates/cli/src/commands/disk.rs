@@ -2,7 +2,7 @@
 
 use crate::{
     args::disk::{Free, Verb},
-    exit::{Exit, Outcome},
+    exit::Outcome,
     output::{Format, Row, Show, bytes, grid, note, or_dash, write},
     session::Session,
 };
@@ -11,13 +11,12 @@ use mainstay_api_types::{
 };
 use mainstay_model::text::pluralize;
 
-pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome<()> {
     match verb {
-        Verb::List => list(session).await?,
-        Verb::Free(args) => free(session, args).await?,
-        Verb::Release => release(session).await?,
+        Verb::List => list(session).await,
+        Verb::Free(args) => free(session, args).await,
+        Verb::Release => release(session).await,
     }
-    Ok(Exit::Done)
 }
 
 async fn list(session: &Session) -> Outcome<()> {
@@ -124,8 +123,7 @@ async fn free(session: &Session, args: Free) -> Outcome<()> {
     } else if args.replaced_data {
         note(format!("no replaced data of {name} was found"));
     }
-    let freed = session.send_or_plan(request, &action).await?;
-    freed.map_or(Ok(()), |freed| session.show(&freed))
+    session.send_and_show(request, &action).await
 }
 
 impl Show for FreedDiskSpace {
@@ -141,7 +139,7 @@ impl Show for FreedDiskSpace {
 async fn release(session: &Session) -> Outcome<()> {
     let request = routes::release_reserve();
     let released = session.send_or_describe(request, "free the reserved disk space").await?;
-    released.map_or(Ok(()), |released| session.show(&released))
+    session.show(&released)
 }
 
 impl Show for ReleasedReserve {

@@ -2,7 +2,7 @@
 
 use crate::{
     args::doctor::{self, Verb},
-    exit::{Exit, Outcome},
+    exit::{Exit, Failure, Outcome, catch_done},
     output::{Show, WithLinks, cell, clean, grid, local_time, note, variant_name},
     session::Session,
 };
@@ -14,7 +14,7 @@ use mainstay_model::{project, text::pluralize};
 /// How many objects a row of the table names.
 const NAMES_SHOWN: usize = 3;
 
-pub(crate) async fn run(session: &Session, verb: Option<Verb>) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Option<Verb>) -> Outcome<()> {
     match verb {
         None => report(session).await,
         Some(Verb::Accept { finding, reason }) => {
@@ -24,35 +24,31 @@ pub(crate) async fn run(session: &Session, verb: Option<Verb>) -> Outcome {
                 name: finding.name,
                 reason,
             });
-            if session.send_or_plan(request, &format!("accept {subject}")).await?.is_some() {
-                note(format!("{subject} is accepted"));
-                // The finding is accepted, so a report that fails must not fail the command.
-                if let Ok(left) = session.get(routes::run_doctor()).await {
-                    note(counts(&left));
-                }
+            session.send_or_plan(request, &format!("accept {subject}")).await?;
+            note(format!("{subject} is accepted"));
+            // The finding is accepted, so a report that fails must not fail the command.
+            if let Ok(left) = session.get(routes::run_doctor()).await {
+                note(counts(&left));
             }
-            Ok(Exit::Done)
+            Ok(())
         }
         Some(Verb::Reopen(finding)) => {
             let subject = describe_finding(&finding);
             let request =
                 routes::reopen_finding(&ReopenFinding { code: finding.code, name: finding.name });
-            if session.send_or_plan(request, &format!("reopen {subject}")).await?.is_some() {
-                note(format!("{subject} is no longer accepted"));
-            }
-            Ok(Exit::Done)
+            session.send_or_plan(request, &format!("reopen {subject}")).await?;
+            note(format!("{subject} is no longer accepted"));
+            Ok(())
         }
     }
 }
 
-async fn report(session: &Session) -> Outcome {
+async fn report(session: &Session) -> Outcome<()> {
     let report = session.get(routes::run_doctor()).await?;
-    let exit = if report.ready { Exit::Done } else { Exit::Findings };
-    match session.show(&WithLinks { value: report, server: session.client.server() }) {
-        // A closed pipe, as with `head`, must not change the exit code.
-        Err(failure) if failure.exit != Exit::Done => Err(failure),
-        _ => Ok(exit),
-    }
+    let is_ready = report.ready;
+    // A closed pipe, as with `head`, must not change the exit code.
+    catch_done(session.show(&WithLinks { value: report, server: session.client.server() }))?;
+    if is_ready { Ok(()) } else { Err(Failure::new(Exit::Findings, "")) }
 }
 
 fn describe_finding(finding: &doctor::Finding) -> String {

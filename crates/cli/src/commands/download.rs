@@ -2,7 +2,7 @@
 
 use crate::{
     args::backup::Download,
-    exit::{Exit, Failure, Outcome},
+    exit::{Failure, Outcome},
     output::{Show, bytes, card, note},
     progress::byte_bar,
     session::Session,
@@ -28,16 +28,15 @@ struct DownloadReport {
     encrypted: bool,
 }
 
-pub(crate) async fn run(session: &Session, args: Download) -> Outcome {
+pub(crate) async fn run(session: &Session, args: Download) -> Outcome<()> {
     refuse_existing(session, &args.file)?;
     let backup = super::backup_selector::resolve(session, args.backup).await?;
     if session.common.dry_run {
         note(format!("would write backup {backup} to {} (not encrypted)", args.file.display()));
-        return Ok(Exit::Done);
+        return Ok(());
     }
     let written = save(session, &routes::download_backup(&backup), &args.file).await?;
-    session.show(&DownloadReport { backup, file: args.file, bytes: written, encrypted: false })?;
-    Ok(Exit::Done)
+    session.show(&DownloadReport { backup, file: args.file, bytes: written, encrypted: false })
 }
 
 pub(super) fn refuse_existing(session: &Session, file: &Path) -> Outcome<()> {

@@ -3,7 +3,7 @@
 use crate::{
     args::engine::EngineVerb,
     commands::builds,
-    exit::{Exit, Outcome},
+    exit::Outcome,
     output::{Format, Row, Show, card, grid, note, yes_no},
     session::Session,
 };
@@ -14,14 +14,14 @@ use mainstay_model::{
     engine::{Parameter, ParameterKind},
 };
 
-pub(crate) async fn run(session: &Session, verb: EngineVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: EngineVerb) -> Outcome<()> {
     match verb {
-        EngineVerb::Install(args) => builds::install(session, args).await?,
-        EngineVerb::Update { engine } => builds::update(session, engine).await?,
-        EngineVerb::Verify { engines } => return builds::verify(session, engines).await,
-        EngineVerb::Remove { engine } => builds::remove(session, &engine).await?,
-        EngineVerb::Bundle(args) => return super::bundle::bundle(&session.common, args).await,
-        EngineVerb::List { available: true } => builds::list(session).await?,
+        EngineVerb::Install(args) => builds::install(session, args).await,
+        EngineVerb::Update { engine } => builds::update(session, engine).await,
+        EngineVerb::Verify { engines } => builds::verify(session, engines).await,
+        EngineVerb::Remove { engine } => builds::remove(session, &engine).await,
+        EngineVerb::Bundle(args) => super::bundle::bundle(&session.common, args).await.map(drop),
+        EngineVerb::List { available: true } => builds::list(session).await,
         EngineVerb::List { available: false } => {
             let engines = session.list(routes::list_engines()).await?;
             session.show(&engines)?;
@@ -36,13 +36,13 @@ pub(crate) async fn run(session: &Session, verb: EngineVerb) -> Outcome {
                     "`mainstay engine show NAME` says how to install an engine, and what is experimental about it",
                 );
             }
+            Ok(())
         }
         EngineVerb::Show { engine } => {
             let (name, _version) = mainstay_model::build::parse_spec(&engine);
-            session.show(&session.get(routes::show_engine(name)).await?)?
+            session.get_and_show(routes::show_engine(name)).await
         }
     }
-    Ok(Exit::Done)
 }
 
 /// Formats an engine as `postgres 18.6 (build 3fa9c1d2e4b5)`.

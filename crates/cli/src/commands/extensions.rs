@@ -2,16 +2,16 @@
 
 use crate::{
     args::extensions::Extensions,
-    exit::{Exit, Outcome},
-    output::{Row, note, or_dash},
+    exit::Outcome,
+    output::{Row, note, text_or_dash},
     session::Session,
 };
 use mainstay_api_types::{CreateExtension, routes};
 use mainstay_model::{ActionKind, engine::Extension};
 
-pub(crate) async fn run(session: &Session, args: Extensions) -> Outcome {
-    let query = Vec::from_iter(args.database.as_deref().map(|database| ("database", database)));
-    let list = || routes::list_extensions(&args.name).with_query(&query);
+pub(crate) async fn run(session: &Session, args: Extensions) -> Outcome<()> {
+    let query = [("database", args.database.as_deref())];
+    let list = || routes::list_extensions(&args.name).with_optional_query(&query);
     let request = match (&args.create, &args.remove) {
         (Some(name), _) => Some(routes::create_extension(
             &args.name,
@@ -21,17 +21,18 @@ pub(crate) async fn run(session: &Session, args: Extensions) -> Outcome {
                 schema: args.schema.clone(),
             },
         )),
-        (None, Some(name)) => Some(routes::remove_extension(&args.name, name).with_query(&query)),
+        (None, Some(name)) => {
+            Some(routes::remove_extension(&args.name, name).with_optional_query(&query))
+        }
         (None, None) => None,
     };
     let Some(request) = request else {
-        session.show(&session.list(list()).await?)?;
-        return Ok(Exit::Done);
+        return session.list_and_show(list()).await;
     };
     if let Some(name) = &args.remove {
         session.confirm(&request, name).await?;
     }
-    let Some(result) = session.perform_for_result(request).await? else { return Ok(Exit::Done) };
+    let result = session.perform_for_result(request).await?;
     let mut extensions = session.list(list()).await?;
     extensions.retain(|extension| extension.name == result.extension);
     session.show(&extensions)?;
@@ -51,7 +52,7 @@ pub(crate) async fn run(session: &Session, args: Extensions) -> Outcome {
             args.name
         ));
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 impl Row for Extension {
@@ -66,11 +67,6 @@ impl Row for Extension {
             }
             (None, _) => self.about.clone(),
         };
-        vec![
-            self.name.clone(),
-            or_dash(self.created.clone(), |version| version),
-            or_dash(self.available.clone(), |version| version),
-            about,
-        ]
+        vec![self.name.clone(), text_or_dash(&self.created), text_or_dash(&self.available), about]
     }
 }

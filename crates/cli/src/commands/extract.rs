@@ -26,86 +26,69 @@ use std::path::{Path, PathBuf};
 
 /// Exports a table to `--file`, or else restores a table, keys or a database into the cluster
 /// `--to`.
-pub(crate) async fn run(session: &Session, args: Extract) -> Outcome<()> {
-    let Extract {
-        backup,
-        mut table,
-        missing_rows,
-        allow_changed_parents,
-        keys,
-        missing_keys,
-        database,
-        to,
-        file,
-        rename,
-        replace,
-        until,
-        from_cluster,
-        storage,
-    } = args;
-    input::check_source(backup.as_deref(), until.as_deref(), from_cluster.as_deref())?;
-    let until = input::parse_time("--until", until)?;
-    if missing_rows {
+pub(crate) async fn run(session: &Session, mut args: Extract) -> Outcome<()> {
+    input::check_source(
+        args.backup.as_deref(),
+        args.until.as_deref(),
+        args.from_cluster.as_deref(),
+    )?;
+    let until = input::parse_time("--until", args.until)?;
+    // Without `--file`, the parser requires `--to`.
+    let to = args.to.unwrap_or_default();
+    if args.missing_rows {
         let request = MissingRowsRequest {
-            backup,
+            backup: args.backup,
             until,
-            from_cluster,
-            storage,
-            to: to.unwrap_or_default(),
-            database,
-            tables: table,
-            allow_changed_parents,
+            from_cluster: args.from_cluster,
+            storage: args.storage,
+            to,
+            database: args.database,
+            tables: args.table,
+            allow_changed_parents: args.allow_changed_parents,
             ..MissingRowsRequest::default()
         };
         return missing_rows::run(session, request).await;
     }
-    if table.len() > 1 {
+    if args.table.len() > 1 {
         return Err(Failure::usage("several --table need --missing-rows; restore one at a time"));
     }
-    let is_keys = keys.is_some();
-    let name = table.pop().or(keys);
-    if let Some(file) = file {
+    let is_keys = args.keys.is_some();
+    let name = args.table.pop().or(args.keys);
+    if let Some(file) = args.file {
         let name = name.ok_or_else(|| Failure::usage("--file needs --table"))?;
-        return export_to_file(
-            session,
-            OpenBackup {
-                backup,
-                until,
-                from_cluster,
-                storage,
-                table: Some(name.clone()),
-                database,
-                ..OpenBackup::default()
-            },
-            &name,
-            &file,
-        )
-        .await;
+        let source = OpenBackup {
+            backup: args.backup,
+            until,
+            from_cluster: args.from_cluster,
+            storage: args.storage,
+            table: Some(name.clone()),
+            database: args.database,
+            ..OpenBackup::default()
+        };
+        return export_to_file(session, source, &name, &file).await;
     }
-    // Without `--file`, the parser requires `--to`.
-    let to = to.unwrap_or_default();
-    let confirm = replace.then(|| to.clone());
+    let confirm = args.replace.then(|| to.clone());
     let body = ExtractRequest {
-        backup,
+        backup: args.backup,
         until,
-        from_cluster,
-        storage,
+        from_cluster: args.from_cluster,
+        storage: args.storage,
         name,
-        database,
+        database: args.database,
         to,
-        rename,
-        replace,
-        missing_keys,
+        rename: args.rename,
+        replace: args.replace,
+        missing_keys: args.missing_keys,
         confirm,
     };
     let request = routes::extract_table(&body);
-    if replace {
+    if body.replace {
         session.confirm(&request, &body.to).await?;
     }
     if !session.is_dry_run() {
         announce_backup(session, &request).await;
     }
-    let Some(result) = session.perform_for_result(request).await? else { return Ok(()) };
+    let result = session.perform_for_result(request).await?;
     note_backup(session, result.backup.as_str(), body.until.as_ref()).await;
     let copied = result
         .copied

@@ -5,8 +5,8 @@ use crate::{
     args::group::{self as args, Verb},
     exit::{Exit, Failure, Outcome},
     output::{
-        Row, Show, bytes, card, clean, grid, local_time, note, or_dash, status_name, variant_name,
-        yes_no,
+        Row, Show, bytes, card, clean, grid, local_time, note, or_dash, status_name, text_or_dash,
+        variant_name, yes_no,
     },
     session::Session,
 };
@@ -19,29 +19,24 @@ use mainstay_model::{Error, group::GroupBackupStatus};
 /// The prefix of a group backup's ID. No name of a group has it.
 const BACKUP_ID_PREFIX: &str = "gb_";
 
-pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome<()> {
     match verb {
         Verb::Create { name, members } => {
-            create(session, CreateGroup { name, members: members.concat() }).await?
+            create(session, CreateGroup { name, members: members.concat() }).await
         }
-        Verb::Set(args) => set(session, args).await?,
-        Verb::Pin { backup } => pin(session, routes::pin_group_backup, &backup, "pin").await?,
-        Verb::Unpin { backup } => {
-            pin(session, routes::unpin_group_backup, &backup, "unpin").await?
-        }
-        Verb::List => session.show(&session.list(routes::list_groups()).await?)?,
+        Verb::Set(args) => set(session, args).await,
+        Verb::Pin { backup } => pin(session, routes::pin_group_backup, &backup, "pin").await,
+        Verb::Unpin { backup } => pin(session, routes::unpin_group_backup, &backup, "unpin").await,
+        Verb::List => session.list_and_show(routes::list_groups()).await,
         Verb::Show { group } if group.starts_with(BACKUP_ID_PREFIX) => {
-            session.show(&get_backup(session, &group).await?)?
+            session.show(&get_backup(session, &group).await?)
         }
-        Verb::Show { group } => session.show(&session.get(routes::show_group(&group)).await?)?,
-        Verb::Backups { group } => {
-            session.show(&session.list(routes::list_group_backups(&group)).await?)?
-        }
-        Verb::Backup(args) => return back_up(session, args).await,
-        Verb::Restore(args) => restore(session, args).await?,
-        Verb::Delete { group } => delete(session, &group).await?,
+        Verb::Show { group } => session.get_and_show(routes::show_group(&group)).await,
+        Verb::Backups { group } => session.list_and_show(routes::list_group_backups(&group)).await,
+        Verb::Backup(args) => back_up(session, args).await,
+        Verb::Restore(args) => restore(session, args).await,
+        Verb::Delete { group } => delete(session, &group).await,
     }
-    Ok(Exit::Done)
 }
 
 async fn get_backup(session: &Session, id: &str) -> Outcome<GroupBackup> {
@@ -50,10 +45,9 @@ async fn get_backup(session: &Session, id: &str) -> Outcome<GroupBackup> {
 
 async fn create(session: &Session, body: CreateGroup) -> Outcome<()> {
     let action = format!("create group {} with the members {}", body.name, body.members.join(", "));
-    if let Some(group) = session.send_or_plan(routes::create_group(&body), &action).await? {
-        session.show(&group)?;
-        note(format!("next: mainstay group backup {}", group.name));
-    }
+    let group = session.send_or_plan(routes::create_group(&body), &action).await?;
+    session.show(&group)?;
+    note(format!("next: mainstay group backup {}", group.name));
     Ok(())
 }
 
@@ -72,10 +66,9 @@ async fn set(session: &Session, args: args::Set) -> Outcome<()> {
     let members: Vec<String> = remaining.chain(add).collect();
     let action = format!("change the members of group {} to {}", group.name, members.join(", "));
     let request = routes::set_group(&args.name, &PatchGroup { members: Some(members) });
-    if let Some(group) = session.send_or_plan(request, &action).await? {
-        session.show(&group)?;
-        note(format!("next: mainstay group backup {}", group.name));
-    }
+    let group = session.send_or_plan(request, &action).await?;
+    session.show(&group)?;
+    note(format!("next: mainstay group backup {}", group.name));
     Ok(())
 }
 
@@ -86,15 +79,10 @@ async fn pin(
     id: &str,
     verb: &str,
 ) -> Outcome<()> {
-    if let Some(backup) =
-        session.send_or_plan(route(id), &format!("{verb} group backup {id}")).await?
-    {
-        session.show(&backup)?;
-    }
-    Ok(())
+    session.send_and_show(route(id), &format!("{verb} group backup {id}")).await
 }
 
-async fn back_up(session: &Session, args: args::Backup) -> Outcome {
+async fn back_up(session: &Session, args: args::Backup) -> Outcome<()> {
     let body = CreateBackup {
         description: args.description,
         retention_days: args.retention_days,
@@ -103,11 +91,7 @@ async fn back_up(session: &Session, args: args::Backup) -> Outcome {
         copy_retention: args.copy_retention.into_iter().flatten().collect(),
         ..Default::default()
     };
-    let Some(result) =
-        session.perform_for_result(routes::back_up_group(&args.group, &body)).await?
-    else {
-        return Ok(Exit::Done);
-    };
+    let result = session.perform_for_result(routes::back_up_group(&args.group, &body)).await?;
     let group_backup = get_backup(session, result.group_backup.as_str()).await?;
     session.show(&group_backup)?;
     if group_backup.status != GroupBackupStatus::Completed {
@@ -133,7 +117,7 @@ async fn back_up(session: &Session, args: args::Backup) -> Outcome {
         note(format!("warning: {message}; the off-site copies will be retried"));
     }
     note(format!("next: mainstay group restore {} --in-place", group_backup.id));
-    Ok(Exit::Done)
+    Ok(())
 }
 
 async fn restore(session: &Session, args: args::Restore) -> Outcome<()> {
@@ -144,22 +128,20 @@ async fn restore(session: &Session, args: args::Restore) -> Outcome<()> {
     if args.in_place {
         session.confirm(&request, &group_backup.group).await?;
     }
-    if session.perform(request).await?.is_some() {
-        session.show(&group_backup)?;
-        note(
-            "all members were restored to this group backup; to list the restores: mainstay restore list",
-        );
-    }
+    session.perform(request).await?;
+    session.show(&group_backup)?;
+    note(
+        "all members were restored to this group backup; to list the restores: mainstay restore list",
+    );
     Ok(())
 }
 
 async fn delete(session: &Session, name: &str) -> Outcome<()> {
     let group = session.get(routes::show_group(name)).await?;
     let action = format!("delete group {name}");
-    if session.send_or_plan(routes::delete_group(name), &action).await?.is_some() {
-        session.show(&group)?;
-        note(format!("group {} deleted; its clusters and their backups are kept", group.name));
-    }
+    session.send_or_plan(routes::delete_group(name), &action).await?;
+    session.show(&group)?;
+    note(format!("group {} deleted; its clusters and their backups are kept", group.name));
     Ok(())
 }
 
@@ -244,7 +226,7 @@ impl Show for GroupBackup {
             .extend(self.error.as_deref().filter(|_| !self.cancelled).map(|e| ("error", clean(e))));
         let part_row = |part: &mainstay_api_types::GroupPart| match &part.backup {
             Some(backup) => {
-                let position = backup.position.clone().unwrap_or_else(|| "-".into());
+                let position = text_or_dash(&backup.position);
                 vec![
                     part.cluster.clone(),
                     part.backup_id.clone(),

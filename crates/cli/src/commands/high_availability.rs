@@ -3,7 +3,7 @@
 use crate::{
     args::high_availability::{HaVerb, Verb},
     exit::{Exit, Failure, Outcome},
-    output::{Show, clean, grid, note, or_dash, variant_name, yes_no},
+    output::{Show, clean, grid, note, text_or_dash, variant_name, yes_no},
     session::Session,
 };
 use mainstay_api_types::{ChangeHighAvailability, HighAvailability, routes};
@@ -15,16 +15,13 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome<()> {
     match verb {
-        Verb::Ha(HaVerb::Show) => {
-            session.show(&session.get(routes::show_high_availability()).await?)?;
-        }
-        Verb::Ha(HaVerb::On) => change(session, true).await?,
-        Verb::Ha(HaVerb::Off) => change(session, false).await?,
-        Verb::Rescue => return Err(Error::internal("the binary runs a rescue itself").into()),
+        Verb::Ha(HaVerb::Show) => session.get_and_show(routes::show_high_availability()).await,
+        Verb::Ha(HaVerb::On) => change(session, true).await,
+        Verb::Ha(HaVerb::Off) => change(session, false).await,
+        Verb::Rescue => Err(Error::internal("the binary runs a rescue itself").into()),
     }
-    Ok(Exit::Done)
 }
 
 async fn change(session: &Session, enabled: bool) -> Outcome<()> {
@@ -33,7 +30,7 @@ async fn change(session: &Session, enabled: bool) -> Outcome<()> {
         true => "move Mainstay's database to a PostgreSQL cluster on three hosts",
         false => "move Mainstay's database back to a file",
     };
-    let Some(begun) = session.send_or_plan(request, action).await? else { return Ok(()) };
+    let begun = session.send_or_plan(request, action).await?;
     if let Some(host) = &begun.moves_to {
         note(format!(
             "the control plane moves to host {}; follow it there with `mainstay control-plane ha show`",
@@ -91,7 +88,7 @@ async fn wait_for_change(
 impl Show for HighAvailability {
     fn to_text(&self) -> String {
         let host_cells = |host: &mainstay_api_types::HighAvailabilityHost| {
-            let problem = or_dash(host.problem.clone(), |problem| problem);
+            let problem = text_or_dash(&host.problem);
             vec![host.host.clone(), yes_no(host.leads), variant_name(&host.role), problem]
         };
         let header = ["host", "leads", "database", "problem"];

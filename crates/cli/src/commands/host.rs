@@ -3,9 +3,12 @@
 use super::{host_gateways, host_setup, host_take_over};
 use crate::{
     args::host::Verb,
-    exit::{Exit, Failure, Outcome},
+    exit::{Exit, Failure, Outcome, catch_done},
     follow,
-    output::{Row, Show, bytes, card, clean, local_time, note, or_dash, variant_name},
+    output::{
+        Row, Show, bytes, card, clean, local_time, note, or_dash, text_or_dash, variant_name,
+        with_reason,
+    },
     session::{self, Session},
 };
 use mainstay_api_types::{
@@ -14,29 +17,26 @@ use mainstay_api_types::{
 };
 use mainstay_model::text::pluralize;
 
-pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome<()> {
     match verb {
-        Verb::List => session.show(&session.list(routes::list_hosts()).await?)?,
-        Verb::Show(target) => session.show(&session.get(routes::show_host(&target.host)).await?)?,
-        Verb::Add(args) => host_setup::add(session, *args).await?,
-        Verb::Upgrade { hosts } => host_setup::upgrade(session, &hosts).await?,
-        Verb::ReplaceGateway { hosts } => host_gateways::replace(session, &hosts).await?,
-        Verb::TakeOver => host_take_over::run(session).await?,
-        Verb::SshKey => session.show(&session.get(routes::show_ssh_key()).await?)?,
+        Verb::List => session.list_and_show(routes::list_hosts()).await,
+        Verb::Show(target) => session.get_and_show(routes::show_host(&target.host)).await,
+        Verb::Add(args) => host_setup::add(session, *args).await,
+        Verb::Upgrade { hosts } => host_setup::upgrade(session, &hosts).await,
+        Verb::ReplaceGateway { hosts } => host_gateways::replace(session, &hosts).await,
+        Verb::TakeOver => host_take_over::run(session).await,
+        Verb::SshKey => session.get_and_show(routes::show_ssh_key()).await,
         Verb::Token { region, labels } => {
             let request = routes::create_host_token(&CreateHostToken {
                 region,
                 labels: labels.into_iter().collect(),
             });
-            if let Some(token) =
-                session.send_or_plan(request, "create a token for a new host").await?
-            {
-                note(format!(
-                    "run this as root on the new machine before {}:",
-                    local_time(token.expires_at)
-                ));
-                session.show(&token)?;
-            }
+            let token = session.send_or_plan(request, "create a token for a new host").await?;
+            note(format!(
+                "run this as root on the new machine before {}:",
+                local_time(token.expires_at)
+            ));
+            session.show(&token)
         }
         Verb::Set { target, name, region, labels, standby, ssh, sign_in } => {
             let request_with_ssh = |ssh| {
@@ -56,51 +56,35 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
             let mut merged = session.get(routes::show_host(&target.host)).await?.labels;
             merged.extend(labels.into_iter().map(|(name, value)| (name.to_lowercase(), value)));
             merged.retain(|_, value| !value.is_empty());
-            change(
-                session,
-                &target.host,
-                ChangeHost {
-                    name,
-                    region,
-                    labels: Some(merged),
-                    drained: None,
-                    standby: standby.as_ref().map(|on| on == "on"),
-                    ssh,
-                },
-            )
-            .await?;
-            if standby.is_some_and(|on| on == "on") {
+            let standby = standby.map(|on| on == "on");
+            let body =
+                ChangeHost { name, region, labels: Some(merged), drained: None, standby, ssh };
+            catch_done(change(session, &target.host, body).await)?;
+            if standby == Some(true) {
                 note(
                     "a standby cannot use the storage `local`: give every cluster's schedule a storage that all hosts reach",
                 );
             }
+            Ok(())
         }
-        Verb::Drain(target) => drain(session, &target.host).await?,
+        Verb::Drain(target) => drain(session, &target.host).await,
         Verb::Undrain(target) => {
-            change(
-                session,
-                &target.host,
-                ChangeHost { drained: Some(false), ..ChangeHost::default() },
-            )
-            .await?
+            let body = ChangeHost { drained: Some(false), ..ChangeHost::default() };
+            change(session, &target.host, body).await
         }
-        Verb::Replace { old, new, gone } => replace(session, &old, new, gone).await?,
+        Verb::Replace { old, new, gone } => replace(session, &old, new, gone).await,
         Verb::Remove { target, gone, destroy, keep_machine } => {
             let host = session.get(routes::show_host(&target.host)).await?;
             let is_removable = host.node_count == 0 || gone;
             let should_ask = is_removable && !keep_machine;
             let destroy = destroy || (should_ask && offer_to_destroy(session, &host).await?);
-            remove(session, &host, gone, destroy).await?;
+            remove(session, &host, gone, destroy).await
         }
     }
-    Ok(Exit::Done)
 }
 
 async fn change(session: &Session, host: &str, change: ChangeHost) -> Outcome<()> {
-    session
-        .send_or_plan(routes::change_host(host, &change), &format!("change host {host}"))
-        .await?
-        .map_or(Ok(()), |host| session.show(&host))
+    session.send_and_show(routes::change_host(host, &change), &format!("change host {host}")).await
 }
 
 /// Moves all nodes off the host. Fails if a move is refused or does not succeed.
@@ -116,14 +100,12 @@ async fn drain(session: &Session, host: &str) -> Outcome<()> {
     if host.node_count > 0 && !session.is_dry_run() {
         session.confirm_if_interactive(&format!("{action}; connections to primaries among them wait, and are closed if they cannot move"), &host.name).await?;
     }
-    let Some(mut drain) = session.send_or_plan(routes::drain_host(&host.id), &action).await? else {
-        return Ok(());
-    };
+    let mut drain = session.send_or_plan(routes::drain_host(&host.id), &action).await?;
     if session.common.no_wait {
         session.show(&drain)?;
     } else {
         drain.refused.extend(wait_for_moves(session, drain.moves).await?);
-        session.show(&session.get(routes::show_host(&host.id)).await?)?;
+        session.get_and_show(routes::show_host(&host.id)).await?;
     }
     match drain.refused.is_empty() {
         true => Ok(()),
@@ -165,9 +147,7 @@ async fn replace(session: &Session, old: &str, new: String, gone: bool) -> Outco
         &id,
         &ReplaceHost { with: new.clone(), confirm: Some(name.clone()), gone },
     );
-    if session.is_dry_run() {
-        return session.show(&session.plan(&request).await?);
-    }
+    session.plan_if_dry_run(&request).await?;
     session.confirm(&request, &name).await?;
     let HostReplacement { moves, mut refused, refused_messages, mut removed, mut ssh_key_left } =
         session.send(&request).await?;
@@ -183,7 +163,7 @@ async fn replace(session: &Session, old: &str, new: String, gone: bool) -> Outco
             ssh_key_left = session.send(&removal).await?.ssh_key_left;
             removed = true;
         }
-        session.show(&session.get(routes::show_host(&new)).await?)?;
+        session.get_and_show(routes::show_host(&new)).await?;
     }
     note(match removed {
         true => format!(
@@ -223,9 +203,7 @@ pub(super) fn removal_request(host: &Host, gone: bool, destroy: bool) -> Request
 
 async fn remove(session: &Session, host: &Host, gone: bool, destroy: bool) -> Outcome<()> {
     let request = removal_request(host, gone, destroy);
-    if session.is_dry_run() {
-        return session.show(&session.plan(&request).await?);
-    }
+    session.plan_if_dry_run(&request).await?;
     session.confirm(&request, &host.name).await?;
     let removed = session.send(&request).await?;
     session.show(&removed)?;
@@ -323,20 +301,9 @@ impl Show for Host {
         card(&[
             ("host", format!("{} ({})", self.name, self.id)),
             ("role", role(self)),
-            (
-                "status",
-                variant_name(&self.status)
-                    + &self
-                        .status_reason
-                        .as_ref()
-                        .map(|reason| format!(": {reason}"))
-                        .unwrap_or_default(),
-            ),
-            (
-                "address",
-                or_dash(self.address.clone(), |address| address) + &forwarding.unwrap_or_default(),
-            ),
-            ("SSH login", or_dash(self.ssh.clone(), |login| login)),
+            ("status", with_reason(variant_name(&self.status), &self.status_reason)),
+            ("address", text_or_dash(&self.address) + &forwarding.unwrap_or_default()),
+            ("SSH login", text_or_dash(&self.ssh)),
             (
                 "machine",
                 or_dash(self.machine.as_ref(), |machine| {
@@ -348,7 +315,7 @@ impl Show for Host {
                     )
                 }),
             ),
-            ("region", or_dash(self.region.clone(), |region| region)),
+            ("region", text_or_dash(&self.region)),
             (
                 "labels",
                 list_or_dash(
@@ -401,8 +368,8 @@ impl Row for Host {
         "disk used",
     ];
     fn cells(&self) -> Vec<String> {
-        let address = or_dash(self.address.clone(), |address| address);
-        let region = or_dash(self.region.clone(), |region| region);
+        let address = text_or_dash(&self.address);
+        let region = text_or_dash(&self.region);
         [
             self.name.clone(),
             role(self),

@@ -1,7 +1,7 @@
 //! `mainstay host replace-gateway`
 
 use crate::{
-    exit::{Exit, Failure, Outcome},
+    exit::{Exit, Failure, Outcome, catch_done},
     output::{clean, note},
     session::Session,
 };
@@ -22,14 +22,14 @@ pub(super) async fn replace(session: &Session, names: &[String]) -> Outcome<()> 
             continue;
         };
         session.confirm_if_interactive(&action, &host.name).await?;
-        match session.send_or_plan(routes::replace_gateway(&host.id), &action).await {
+        match catch_done(session.send_or_plan(routes::replace_gateway(&host.id), &action).await) {
             Ok(_) => {}
             Err(failure) if hosts.len() == 1 => return Err(failure),
             Err(failure) => failures.push(failure.message),
         }
     }
     if !session.is_dry_run() {
-        session.show(&session.list(routes::list_hosts()).await?)?;
+        session.list_and_show(routes::list_hosts()).await?;
     }
     if failures.is_empty() { Ok(()) } else { Err(Failure::new(Exit::Failed, failures.join(". "))) }
 }

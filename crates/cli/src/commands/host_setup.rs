@@ -41,8 +41,7 @@ pub(super) async fn add(session: &Session, args: Add) -> Outcome<()> {
     }
     let request = routes::add_host(&body);
     session.announce(&request, body.machine.is_some()).await?;
-    let Some(result) = session.perform_for_result(request).await? else { return Ok(()) };
-    session.show(&session.get(routes::show_host(result.host.as_str())).await?)?;
+    session.perform_and_show(request).await?;
     if session.list(routes::list_hosts()).await?.len() < 3
         && !session.get(routes::show_coordination()).await?.available
     {
@@ -117,15 +116,13 @@ fn default_keys(session: &Session) -> Vec<PathBuf> {
 
 pub(super) async fn upgrade(session: &Session, hosts: &[String]) -> Outcome<()> {
     let request = routes::upgrade_hosts(&UpgradeHosts { hosts: input::split_lists(hosts) });
-    let plan = session.plan(&request).await?;
-    if session.is_dry_run() || plan.steps.is_empty() {
+    let plan = session.preview(&request).await?;
+    if plan.steps.is_empty() {
         return session.show(&plan);
     }
     note(clean(&plan.summary.join("\n")));
-    match session.perform(request).await? {
-        Some(_) => session.show(&session.list(routes::list_hosts()).await?),
-        None => Ok(()),
-    }
+    session.perform(request).await?;
+    session.list_and_show(routes::list_hosts()).await
 }
 
 impl Show for SshKey {

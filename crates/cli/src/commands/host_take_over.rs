@@ -26,9 +26,7 @@ pub(crate) async fn run(session: &Session) -> Outcome<()> {
     ));
     session.confirm_without_plan(&first.name).await?;
     let request = routes::take_over(&Confirm { confirm: Some(first.name.clone()) });
-    if session.send_or_describe(request, "make this Mainstay lead again").await?.is_none() {
-        return Ok(());
-    }
+    session.send_or_describe(request, "make this Mainstay lead again").await?;
     let mut wait = Wait::new(RESTART_TIMEOUT, POLL_INTERVAL);
     while wait.tick().await {
         // The status of the first host is unknown until Mainstay has restarted.

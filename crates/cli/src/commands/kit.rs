@@ -7,13 +7,11 @@ use crate::{
     session::Session,
 };
 use mainstay_api_types::{ConfirmControlPlaneKit, routes};
-use mainstay_model::Error;
+use mainstay_model::{Error, project::DEFAULT_NAME as DEFAULT_PROJECT};
 use std::{
     io::IsTerminal,
     path::{Path, PathBuf},
 };
-
-const DEFAULT_PROJECT: &str = "default";
 
 /// Writes the kit to the file that the user has named, or else to a new one in the current
 /// directory. Only a named file can fail the command: without one, all that was asked for is done,
@@ -23,7 +21,7 @@ pub(super) async fn hand_over(session: &Session, named: Option<PathBuf>) -> Outc
     let file = named.clone().unwrap_or_else(|| format!("mainstay-{time}.kit").into());
     // The kit counts as saved only if a user knows of its file.
     let is_noticed = named.is_some() || std::io::stderr().is_terminal();
-    let project = session.common.project.as_deref().unwrap_or(DEFAULT_PROJECT);
+    let project = session.project();
     let Err(failure) = write(session, project, &file, is_noticed).await else { return Ok(()) };
     let command = match project {
         DEFAULT_PROJECT => "backup control-plane --save-kit FILE".into(),

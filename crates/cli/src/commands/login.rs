@@ -20,7 +20,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(3600);
 
 /// Has the user approve a login in a browser, stores its token, and ends the session of the
 /// previous login to this server.
-pub(crate) async fn login(session: &Session, args: sign_in::Login) -> Outcome {
+pub(crate) async fn login(session: &Session, args: sign_in::Login) -> Outcome<()> {
     let environment = Environment::read();
     let file = logins_file(session, &environment)?;
     let ca = context::resolve(&session.common, &environment)?.server_ca;
@@ -48,10 +48,10 @@ pub(crate) async fn login(session: &Session, args: sign_in::Login) -> Outcome {
         ));
     }
     warn_if_unused(&session.common, &environment, &login)?;
-    Ok(Exit::Done)
+    Ok(())
 }
 
-pub(crate) async fn logout(session: &Session) -> Outcome {
+pub(crate) async fn logout(session: &Session) -> Outcome<()> {
     let file = logins_file(session, &Environment::read())?;
     let server = session.client.server();
     let stored = logins::read(&file)?;
@@ -69,7 +69,7 @@ pub(crate) async fn logout(session: &Session) -> Outcome {
     logins::replace(&file, server, None)?;
     ended.map_err(|e| e.context("the login was deleted here, but its session is still valid; end it under Profile in the dashboard"))?;
     note(format!("signed out of {server}"));
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Returns the file that stores the logins. It also refuses `--dry-run` for both commands.

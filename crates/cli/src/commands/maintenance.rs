@@ -2,7 +2,7 @@
 
 use crate::{
     args::maintenance::Maintenance,
-    exit::{Exit, Outcome},
+    exit::Outcome,
     output::{Show, card, cell, local_time, note, or_dash},
     session::Session,
 };
@@ -25,15 +25,12 @@ struct Overview {
     end_of_life: Option<String>,
 }
 
-pub(crate) async fn run(session: &Session, args: Maintenance) -> Outcome {
+pub(crate) async fn run(session: &Session, args: Maintenance) -> Outcome<()> {
     let cluster = match args.to_request() {
         None => session.get(routes::show_cluster(&args.cluster)).await?,
         Some(change) => {
             let request = routes::set_maintenance_window(&args.cluster, &change);
-            if session.common.dry_run {
-                session.show(&session.plan(&request).await?)?;
-                return Ok(Exit::Done);
-            }
+            session.plan_if_dry_run(&request).await?;
             session.send(&request).await?
         }
     };
@@ -55,7 +52,7 @@ pub(crate) async fn run(session: &Session, args: Maintenance) -> Outcome {
             "warning: the window is open now, so its work starts at once; a cluster with one node is down while it restarts",
         );
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 impl Show for Overview {

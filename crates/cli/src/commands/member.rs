@@ -2,37 +2,25 @@
 
 use crate::{
     args::people::MemberVerb,
-    exit::{Exit, Failure, Outcome},
+    exit::{Failure, Outcome},
     output::{Row, Show, card, local_time, note, or_dash, yes_no},
     session::Session,
 };
-use mainstay_api_types::{
-    AddMember, Invitation, Invite, LinkMade, Member, SetRole, request::RawRequest, routes,
-};
+use mainstay_api_types::{AddMember, Invitation, Invite, LinkMade, Member, SetRole, routes};
 use mainstay_model::{role::Role, user::lookup_key};
 
-pub(crate) async fn run(session: &Session, verb: MemberVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: MemberVerb) -> Outcome<()> {
     match verb {
-        MemberVerb::List => {
-            session.show(&session.list(routes::list_members(project(session))).await?)?
-        }
-        MemberVerb::Invite { email, role, expires } => {
-            invite(session, email, &role, expires).await?
-        }
+        MemberVerb::List => session.list_and_show(routes::list_members(session.project())).await,
+        MemberVerb::Invite { email, role, expires } => invite(session, email, &role, expires).await,
         MemberVerb::Invitations => {
-            session.show(&session.list(routes::list_invitations(project(session))).await?)?
+            session.list_and_show(routes::list_invitations(session.project())).await
         }
-        MemberVerb::Withdraw { invitation } => withdraw(session, &invitation).await?,
-        MemberVerb::Add { user, role } => add(session, user, &role).await?,
-        MemberVerb::Role { user, role } => set_role(session, &user, &role).await?,
-        MemberVerb::Remove { user } => remove(session, &user).await?,
+        MemberVerb::Withdraw { invitation } => withdraw(session, &invitation).await,
+        MemberVerb::Add { user, role } => add(session, user, &role).await,
+        MemberVerb::Role { user, role } => set_role(session, &user, &role).await,
+        MemberVerb::Remove { user } => remove(session, &user).await,
     }
-    Ok(Exit::Done)
-}
-
-/// Returns the project that `--project` names, or the default one.
-fn project(session: &Session) -> &str {
-    session.common.project.as_deref().unwrap_or(mainstay_model::project::DEFAULT_NAME)
 }
 
 fn parse_role(role: &str) -> Outcome<Role> {
@@ -42,69 +30,48 @@ fn parse_role(role: &str) -> Outcome<Role> {
 async fn invite(session: &Session, email: String, role: &str, expires: Option<i64>) -> Outcome<()> {
     let action = format!("invite {email} with the role {role}");
     let request = routes::invite_member(
-        project(session),
+        session.project(),
         &Invite { email, role: parse_role(role)?, expires },
     );
-    if let Some(link) = session.send_or_plan(request, &action).await? {
-        session.show(&link)?;
-        note("the link is shown only once; send it only to the invited user");
-    }
+    session.send_and_show(request, &action).await?;
+    note("the link is shown only once; send it only to the invited user");
     Ok(())
 }
 
 async fn withdraw(session: &Session, invitation: &str) -> Outcome<()> {
-    let request = routes::withdraw_invitation(project(session), invitation);
-    if session.send_or_plan(request, &format!("revoke invitation {invitation}")).await?.is_some() {
-        note(format!("invitation {invitation} revoked"));
-    }
+    let request = routes::withdraw_invitation(session.project(), invitation);
+    session.send_or_plan(request, &format!("revoke invitation {invitation}")).await?;
+    note(format!("invitation {invitation} revoked"));
     Ok(())
 }
 
 async fn add(session: &Session, user: String, role: &str) -> Outcome<()> {
     let action = format!("add {user} to the project with the role {role}");
     let request =
-        routes::add_member(project(session), &AddMember { user, role: parse_role(role)? });
-    if let Some(member) = session.send_or_plan(request, &action).await? {
-        session.show(&member)?;
-    }
-    Ok(())
+        routes::add_member(session.project(), &AddMember { user, role: parse_role(role)? });
+    session.send_and_show(request, &action).await
 }
 
 async fn set_role(session: &Session, user: &str, role: &str) -> Outcome<()> {
     let request =
-        routes::set_member_role(project(session), user, &SetRole { role: parse_role(role)? });
-    if announce(session, &request).await? {
-        session.show(&session.send(&request).await?)?;
-    }
-    Ok(())
+        routes::set_member_role(session.project(), user, &SetRole { role: parse_role(role)? });
+    session.print_plan(&request).await?;
+    session.show(&session.send(&request).await?)
 }
 
 async fn remove(session: &Session, user: &str) -> Outcome<()> {
-    let request = routes::remove_member(project(session), user);
-    if announce(session, &request).await? {
-        session.send(&request).await?;
-        note(format!("{user} removed from the project"));
-        note_mapped_role(session, user).await;
-    }
+    let request = routes::remove_member(session.project(), user);
+    session.print_plan(&request).await?;
+    session.send(&request).await?;
+    note(format!("{user} removed from the project"));
+    note_mapped_role(session, user).await;
     Ok(())
-}
-
-/// Shows the plan of a change of a user's rights: which tokens and links end, and which secrets the
-/// user has seen. Returns whether to send the request, which a dry run does not.
-pub(super) async fn announce(session: &Session, request: &RawRequest) -> Outcome<bool> {
-    let plan = session.plan(request).await?;
-    if session.is_dry_run() {
-        session.show(&plan)?;
-        return Ok(false);
-    }
-    note(plan.to_text());
-    Ok(true)
 }
 
 /// Says if a group still gives the removed user a role. Errors are ignored, because users who
 /// removed themselves may no longer see the members.
 async fn note_mapped_role(session: &Session, user: &str) {
-    let members = session.list(routes::list_members(project(session))).await.unwrap_or_default();
+    let members = session.list(routes::list_members(session.project())).await.unwrap_or_default();
     let is_user = |member: &&Member| {
         [&member.id, &member.name, &member.email]
             .into_iter()

@@ -22,10 +22,10 @@ pub struct MetricsHistory {
 pub(crate) async fn history(
     session: &Session,
     args: &NodeArgs,
-    query: &[(&str, &str)],
+    query: &[(&str, Option<String>)],
 ) -> Outcome<MetricsHistory> {
     let Curves { step_seconds, times, nodes, .. } =
-        session.get(routes::show_curves(&args.cluster).with_query(query)).await?;
+        session.get(routes::show_curves(&args.cluster).with_optional_query(query)).await?;
     let node = nodes
         .into_iter()
         .find(|node| node.name == args.node || node.id == args.node)

@@ -25,16 +25,14 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 /// The size of each uploaded part, which must fit into a request as Base64.
 const UPLOAD_PART_BYTES: u64 = 512 << 10;
 
-pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome<()> {
     match verb {
         Verb::Check(args) => check(session, args).await,
         Verb::Start(args) => start(session, args).await,
         Verb::Cutover { cluster } => cut_over(session, &cluster).await,
         Verb::Show { cluster, follow } => show(session, &cluster, follow).await,
         Verb::Cancel { cluster } => {
-            operation::cancel(session, &latest_migration(session, &cluster).await?.id)
-                .await
-                .map(|()| Exit::Done)
+            operation::cancel(session, &latest_migration(session, &cluster).await?.id).await
         }
     }
 }
@@ -54,7 +52,7 @@ async fn latest_migration(session: &Session, cluster: &str) -> Outcome<Operation
     session.get(routes::show_operation(&operations.first().ok_or_else(not_found)?.id)).await
 }
 
-async fn show(session: &Session, cluster: &str, follows: bool) -> Outcome {
+async fn show(session: &Session, cluster: &str, follows: bool) -> Outcome<()> {
     let operation = latest_migration(session, cluster).await?;
     let operation =
         if follows { follow::until_ended(&session.client, operation).await? } else { operation };
@@ -64,7 +62,7 @@ async fn show(session: &Session, cluster: &str, follows: bool) -> Outcome {
         note(summary.to_text());
         note_credentials(&summary, cluster);
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Builds the request, and uploads the dump if there is one.
@@ -138,18 +136,18 @@ fn cannot_start() -> Failure {
     )
 }
 
-async fn check(session: &Session, args: Check) -> Outcome {
+async fn check(session: &Session, args: Check) -> Outcome<()> {
     let request = prepare(session, args, false).await?;
     let plan = run_checks(session, &request).await;
     discard_dump(session, &request).await;
     let plan = plan?;
     session.show(&plan)?;
-    if plan.possible { Ok(Exit::Done) } else { Err(cannot_start()) }
+    if plan.possible { Ok(()) } else { Err(cannot_start()) }
 }
 
 /// Uploads the dump if there is one, shows the server's checks, and runs the migration after a
 /// confirmation.
-async fn start(session: &Session, args: Start) -> Outcome {
+async fn start(session: &Session, args: Start) -> Outcome<()> {
     if session.is_dry_run() {
         return check(session, args.migration).await;
     }
@@ -165,11 +163,8 @@ async fn start(session: &Session, args: Start) -> Outcome {
     }
     note_effect_on_source(&plan, request.cut_over);
     session.confirm_without_plan(&plan.cluster).await?;
-    show_summary(
-        session,
-        session.perform(routes::start_migration(&request).with_if_match(&plan.hash)).await?,
-        &plan.cluster,
-    )
+    let start = routes::start_migration(&request).with_if_match(&plan.hash);
+    show_summary(session, &session.perform(start).await?, &plan.cluster)
 }
 
 /// Tells the user whether applications can keep using the source during the migration.
@@ -214,12 +209,9 @@ fn describe_effect(effect: Option<OpenEnum<SourceEffect>>) -> String {
 
 /// Requests the cutover and waits for it. A failed cutover does not end the migration's operation,
 /// so it is recognized by a `failed_at` that differs from the one before the request.
-async fn cut_over(session: &Session, cluster: &str) -> Outcome {
+async fn cut_over(session: &Session, cluster: &str) -> Outcome<()> {
     let request = routes::cut_over_migration(cluster);
-    if session.is_dry_run() {
-        session.show(&session.plan(&request).await?)?;
-        return Ok(Exit::Done);
-    }
+    session.plan_if_dry_run(&request).await?;
     session.confirm(&request, cluster).await?;
     let failed_at = |operation: &Operation| operation.cutover?.failed_at;
     let earlier_failure = failed_at(&latest_migration(session, cluster).await?);
@@ -241,16 +233,14 @@ async fn cut_over(session: &Session, cluster: &str) -> Outcome {
             ),
         ));
     }
-    show_summary(session, session.wait_for_operation(last).await?, cluster)
+    show_summary(session, &session.wait_for_operation(last).await?, cluster)
 }
 
-/// Shows the summary of a finished migration, if the command has waited for it.
-fn show_summary(session: &Session, operation: Option<Operation>, cluster: &str) -> Outcome {
-    let Some(operation) = operation else { return Ok(Exit::Done) };
+fn show_summary(session: &Session, operation: &Operation, cluster: &str) -> Outcome<()> {
     let summary = operation.result::<ClusterMigrated>()?.summary;
     session.show(&summary)?;
     note_credentials(&summary, cluster);
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Names the commands that show the new URLs.

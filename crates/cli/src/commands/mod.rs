@@ -77,7 +77,7 @@ use crate::{args::Command, exit::Outcome, session::Session};
 use mainstay_model::Error;
 
 /// Runs a verb that talks to a server.
-pub(crate) async fn run(session: &Session, command: Command) -> Outcome {
+pub(crate) async fn run(session: &Session, command: Command) -> Outcome<()> {
     match command {
         Command::Status => status::run(session).await,
         Command::Doctor(args) => doctor::run(session, args.verb).await,

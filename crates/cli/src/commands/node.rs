@@ -3,9 +3,10 @@
 use super::{cluster, host, metrics, provider};
 use crate::{
     args::{node::Verb, targets::NodeArgs},
-    exit::{Exit, Failure, Outcome},
+    exit::{Failure, Outcome},
     output::{
-        Row, Show, bytes, card, grid, local_time, note, or_dash, seconds, variant_name, yes_no,
+        Row, Show, bytes, card, grid, local_time, note, or_dash, seconds, text_or_dash,
+        variant_name, with_reason, yes_no,
     },
     session::Session,
 };
@@ -16,56 +17,40 @@ use mainstay_api_types::{
 };
 use mainstay_model::{ClusterId, NodeId, node::PositionUnit, open_enum::OpenEnum};
 
-pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome<()> {
     match verb {
-        Verb::List(args) => {
-            session.show(&session.list(routes::list_nodes(&args.cluster)).await?)?
-        }
+        Verb::List(args) => session.list_and_show(routes::list_nodes(&args.cluster)).await,
         Verb::Add { parent, host, shard, mut size, machines } => {
             let machine = provider::order(session, machines, &mut size.plan).await?;
-            add(
-                session,
-                &parent.cluster,
-                AddNode { host, shard, size: size.to_request(), machine },
-            )
-            .await?;
+            let body = AddNode { host, shard, size: size.to_request(), machine };
+            add(session, &parent.cluster, body).await
         }
-        Verb::Move { target, host } => move_to(session, &target, PlaceNode { host }).await?,
+        Verb::Move { target, host } => move_to(session, &target, PlaceNode { host }).await,
         Verb::Remove { target, destroy, keep_machine, allow_data_loss } => {
-            remove(
-                session,
-                &target,
-                RemoveNode { confirm: None, destroy, allow_data_loss },
-                keep_machine,
-            )
-            .await?
+            let options = RemoveNode { confirm: None, destroy, allow_data_loss };
+            remove(session, &target, options, keep_machine).await
         }
         Verb::Promote { target, allow_data_loss } => {
-            promote(session, &target, allow_data_loss).await?
+            promote(session, &target, allow_data_loss).await
         }
-        Verb::Reboot(args) => reboot(session, &args).await?,
-        Verb::Logs(args) => return super::node_logs::run(session, args).await,
+        Verb::Reboot(args) => reboot(session, &args).await,
+        Verb::Logs(args) => super::node_logs::run(session, args).await,
         Verb::Metrics { target, range, period } => {
             let query = [&[("range", range)][..], &crate::input::parse_period(period)?].concat();
             // Without a range or a period, the current values are shown.
-            match &crate::input::query_pairs(&query)[..] {
-                [] => session.show(
-                    &session.get(routes::show_metrics(&target.cluster, &target.node)).await?,
-                )?,
-                query => session.show(&metrics::history(session, &target, query).await?)?,
+            if query.iter().all(|(_, value)| value.is_none()) {
+                return session
+                    .get_and_show(routes::show_metrics(&target.cluster, &target.node))
+                    .await;
             }
+            session.show(&metrics::history(session, &target, &query).await?)
         }
     }
-    Ok(Exit::Done)
-}
-
-fn confirmation(node: &Node) -> Confirm {
-    Confirm { confirm: Some(node.name.clone()) }
 }
 
 /// Shows the current state of the node that an operation has changed.
 async fn show_node(session: &Session, cluster: &ClusterId, node: &NodeId) -> Outcome<()> {
-    session.show(&session.get(routes::show_node(cluster.as_str(), node.as_str())).await?)
+    session.get_and_show(routes::show_node(cluster.as_str(), node.as_str())).await
 }
 
 async fn add(session: &Session, cluster: &str, body: AddNode) -> Outcome<()> {
@@ -73,10 +58,8 @@ async fn add(session: &Session, cluster: &str, body: AddNode) -> Outcome<()> {
     if body.machine.is_some() {
         session.announce(&request, true).await?;
     }
-    if let Some(result) = session.perform_for_result(request).await? {
-        show_node(session, &result.cluster, &result.node).await?;
-        note(format!("next: mainstay node list {cluster}"));
-    }
+    session.perform_and_show(request).await?;
+    note(format!("next: mainstay node list {cluster}"));
     Ok(())
 }
 
@@ -84,9 +67,7 @@ async fn move_to(session: &Session, args: &NodeArgs, body: PlaceNode) -> Outcome
     let node = session.get(routes::show_node(&args.cluster, &args.node)).await?;
     let request = routes::move_node(&args.cluster, &args.node, &body);
     session.confirm(&request, &node.name).await?;
-    if let Some(NodeMoved { cluster, node: Some(node) }) =
-        session.perform_for_result(request).await?
-    {
+    if let NodeMoved { cluster, node: Some(node) } = session.perform_for_result(request).await? {
         show_node(session, &cluster, &node).await?;
     }
     Ok(())
@@ -117,19 +98,18 @@ async fn remove(
         &RemoveNode { confirm: Some(node.name.clone()), ..options },
     );
     session.confirm(&request, &node.name).await?;
-    if let Some(result) = session.perform_for_result(request).await? {
-        session.show(&cluster::get(session, &args.cluster).await?)?;
-        note(format!("node {} removed", node.name));
-        provider::note_machines(&result.destroyed_machines, &result.kept_machines);
-        if !keep_machine
-            && !destroy
-            && let Some(rented) = rented
-            && host::offer_to_destroy(session, &rented).await?
-        {
-            let request = host::removal_request(&rented, false, true);
-            session.print_warnings(&request).await?;
-            host::finish_removal(session, &rented, session.send(&request).await?).await?;
-        }
+    let result = session.perform_for_result(request).await?;
+    cluster::show(session, &args.cluster).await?;
+    note(format!("node {} removed", node.name));
+    provider::note_machines(&result.destroyed_machines, &result.kept_machines);
+    if !keep_machine
+        && !destroy
+        && let Some(rented) = rented
+        && host::offer_to_destroy(session, &rented).await?
+    {
+        let request = host::removal_request(&rented, false, true);
+        session.print_warnings(&request).await?;
+        host::finish_removal(session, &rented, session.send(&request).await?).await?;
     }
     Ok(())
 }
@@ -140,7 +120,7 @@ async fn promote(session: &Session, args: &NodeArgs, allow_data_loss: bool) -> O
     let body = PromoteNode { confirm: Some(node.name.clone()), allow_data_loss };
     let request = routes::promote_node(&args.cluster, &args.node, &body);
     session.confirm(&request, &node.name).await?;
-    let Some(result) = session.perform_for_result(request).await? else { return Ok(()) };
+    let result = session.perform_for_result(request).await?;
     show_node(session, &result.cluster, &result.node).await?;
     if let Some(gap) = result.gap_seconds {
         note(format!("clients had to wait for {}", seconds(gap)));
@@ -172,11 +152,8 @@ async fn promote(session: &Session, args: &NodeArgs, allow_data_loss: bool) -> O
 
 async fn reboot(session: &Session, args: &NodeArgs) -> Outcome<()> {
     let node = session.get(routes::show_node(&args.cluster, &args.node)).await?;
-    let request = routes::reboot_node(&args.cluster, &args.node, &confirmation(&node));
-    match session.perform_for_result(request).await? {
-        Some(result) => show_node(session, &result.cluster, &result.node).await,
-        None => Ok(()),
-    }
+    let body = Confirm { confirm: Some(node.name) };
+    session.perform_and_show(routes::reboot_node(&args.cluster, &args.node, &body)).await
 }
 
 /// Formats the table of nodes that `cluster show` prints.
@@ -193,10 +170,8 @@ fn role(node: &Node) -> String {
 }
 
 fn status(node: &Node) -> String {
-    let reason =
-        node.status_reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
     let status = if node.verifying { "verifying".into() } else { variant_name(&node.status) };
-    format!("{status}{reason}")
+    with_reason(status, &node.status_reason)
 }
 
 impl Row for Node {
@@ -241,7 +216,7 @@ impl Show for Node {
             ("host", self.host.clone()),
             ("plan", or_dash(self.size.as_ref(), super::resize::describe_size)),
             ("address", format!("{}:{}", self.address, self.port)),
-            ("position", self.position.clone().unwrap_or_else(|| "-".into())),
+            ("position", text_or_dash(&self.position)),
             ("lag", lag(self)),
             ("lag time", or_dash(self.lag_seconds, seconds)),
             ("connections", or_dash(self.connections, |n| n.to_string())),

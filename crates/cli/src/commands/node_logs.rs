@@ -2,7 +2,7 @@
 
 use crate::{
     args::{inspect::Logs as Args, targets::NodeArgs},
-    exit::{Exit, Outcome},
+    exit::Outcome,
     input,
     output::{Format, Show, clean, clean_json, note, write, write_raw},
     session::Session,
@@ -16,7 +16,7 @@ use std::time::Duration;
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Prints the latest entries, downloads all of them with `--all`, or follows the log.
-pub(crate) async fn run(session: &Session, args: Args) -> Outcome {
+pub(crate) async fn run(session: &Session, args: Args) -> Outcome<()> {
     let target = &args.target;
     let filter = [
         ("grep", args.grep),
@@ -24,39 +24,30 @@ pub(crate) async fn run(session: &Session, args: Args) -> Outcome {
         ("slow", args.slow.then(|| "true".into())),
     ];
     let filter = [&filter[..], &input::parse_period(args.period)?].concat();
-    let filter = input::query_pairs(&filter);
     if args.all {
-        let (mut chunks, ..) = session.check_reply(
-            session
-                .client
-                .download(&routes::download_logs(&target.cluster, &target.node).with_query(&filter))
-                .await,
-        )?;
+        let request =
+            routes::download_logs(&target.cluster, &target.node).with_optional_query(&filter);
+        let (mut chunks, ..) = session.check_reply(session.client.download(&request).await)?;
         while let Some(chunk) = chunks.next().await {
             write_raw(chunk?)?;
         }
-        return Ok(Exit::Done);
+        return Ok(());
     }
-    let lines = args.lines.to_string();
-    let logs = session
-        .get(
-            routes::show_logs(&target.cluster, &target.node)
-                .with_query(&filter)
-                .with_query(&[("lines", &lines)]),
-        )
-        .await?;
+    let request = routes::show_logs(&target.cluster, &target.node).with_optional_query(&filter);
+    let logs = session.get(request.with_query(&[("lines", &args.lines.to_string())])).await?;
     if args.follow {
         return follow(session, target, &filter, logs).await;
     }
     session.show(&logs)?;
+    let is_filtered = filter.iter().any(|(_, value)| value.is_some());
     match (logs.entries.len() as u64, logs.matches) {
-        (_, 0) if !filter.is_empty() => note("no entry of the log matches"),
+        (_, 0) if is_filtered => note("no entry of the log matches"),
         (shown, total) if shown < total && session.format() == Format::Table => {
             note(format!("these are the last {shown} of {total} entries; --all prints all"))
         }
         _ => {}
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Prints new entries until the command is interrupted. Scripts get one line of JSON for each
@@ -64,9 +55,9 @@ pub(crate) async fn run(session: &Session, args: Args) -> Outcome {
 async fn follow(
     session: &Session,
     target: &NodeArgs,
-    filter: &[(&str, &str)],
+    filter: &[(&str, Option<String>)],
     mut logs: Logs,
-) -> Outcome {
+) -> Outcome<()> {
     loop {
         match session.format() {
             Format::Table => session.show(&logs)?,
@@ -75,7 +66,7 @@ async fn follow(
             })?,
         }
         tokio::time::sleep(FOLLOW_INTERVAL).await;
-        let request = routes::show_logs(&target.cluster, &target.node).with_query(filter);
+        let request = routes::show_logs(&target.cluster, &target.node).with_optional_query(filter);
         logs =
             session.get(request.with_query(&[("lines", "5000"), ("cursor", &logs.cursor)])).await?;
         if let Some(skipped) =

@@ -4,7 +4,7 @@ use crate::{
     args::notifier::{Add, NotifierVerb, Set},
     exit::{Exit, Failure, Outcome},
     input,
-    output::{Row, Show, card, grid, local_time, note, or_dash, yes_no},
+    output::{Row, Show, card, grid, local_time, note, or_dash, text_or_dash, yes_no},
     session::Session,
 };
 use mainstay_api_types::{AddNotifier, Notifier, NotifierTest, PatchNotifier, Undelivered, routes};
@@ -12,18 +12,17 @@ use mainstay_model::Secret;
 use serde::Serialize;
 use std::path::PathBuf;
 
-pub(crate) async fn run(session: &Session, verb: NotifierVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: NotifierVerb) -> Outcome<()> {
     match verb {
-        NotifierVerb::Add(args) => add(session, args).await?,
-        NotifierVerb::List => session.show(&session.list(routes::list_notifiers()).await?)?,
+        NotifierVerb::Add(args) => add(session, args).await,
+        NotifierVerb::List => session.list_and_show(routes::list_notifiers()).await,
         NotifierVerb::Show(args) => {
-            session.show(&session.get(routes::show_notifier(&args.notifier)).await?)?
+            session.get_and_show(routes::show_notifier(&args.notifier)).await
         }
-        NotifierVerb::Test(args) => return test(session, &args.notifier).await,
-        NotifierVerb::Set(args) => set(session, args).await?,
-        NotifierVerb::Remove(args) => remove(session, &args.notifier).await?,
+        NotifierVerb::Test(args) => test(session, &args.notifier).await,
+        NotifierVerb::Set(args) => set(session, args).await,
+        NotifierVerb::Remove(args) => remove(session, &args.notifier).await,
     }
-    Ok(Exit::Done)
 }
 
 fn read_secret(file: &Option<PathBuf>) -> Outcome<Option<String>> {
@@ -61,9 +60,7 @@ async fn add(session: &Session, args: Add) -> Outcome<()> {
         events,
     };
     let action = format!("add notification channel {}", body.name);
-    let Some(notifier) = session.send_or_plan(routes::add_notifier(&body), &action).await? else {
-        return Ok(());
-    };
+    let notifier = session.send_or_plan(routes::add_notifier(&body), &action).await?;
     let added = AddedNotifier { notifier, secret: generated.filter(|_| !is_heartbeat) };
     session.show(&added)?;
     if added.secret.is_some() {
@@ -73,17 +70,13 @@ async fn add(session: &Session, args: Add) -> Outcome<()> {
     Ok(())
 }
 
-async fn test(session: &Session, name: &str) -> Outcome {
+async fn test(session: &Session, name: &str) -> Outcome<()> {
     let request = routes::test_notifier(name);
-    let Some(report) = session
-        .send_or_describe(request, &format!("send a test message to notification channel {name}"))
-        .await?
-    else {
-        return Ok(Exit::Done);
-    };
+    let action = format!("send a test message to notification channel {name}");
+    let report = session.send_or_describe(request, &action).await?;
     session.show(&report)?;
     match report.ok {
-        true => Ok(Exit::Done),
+        true => Ok(()),
         false => Err(Failure::new(
             Exit::Failed,
             format!("the test message was not accepted: {}", report.said),
@@ -100,23 +93,16 @@ async fn set(session: &Session, args: Set) -> Outcome<()> {
         password: read_secret(&args.password_file)?,
     };
     let action = format!("change notification channel {}", args.notifier);
-    if let Some(notifier) =
-        session.send_or_plan(routes::set_notifier(&args.notifier, &body), &action).await?
-    {
-        session.show(&notifier)?;
-    }
-    Ok(())
+    session.send_and_show(routes::set_notifier(&args.notifier, &body), &action).await
 }
 
 async fn remove(session: &Session, name: &str) -> Outcome<()> {
     let notifier = session.get(routes::show_notifier(name)).await?;
-    let removed = session
+    session
         .send_or_plan(routes::remove_notifier(name), &format!("remove notification channel {name}"))
         .await?;
-    if removed.is_some() {
-        session.show(&notifier)?;
-        note(format!("notification channel {} removed", notifier.name));
-    }
+    session.show(&notifier)?;
+    note(format!("notification channel {} removed", notifier.name));
     Ok(())
 }
 
@@ -157,7 +143,7 @@ impl Row for Notifier {
 }
 
 fn undelivered_cells(message: &Undelivered) -> Vec<String> {
-    let error = message.error.clone().unwrap_or_else(|| "-".into());
+    let error = text_or_dash(&message.error);
     vec![
         local_time(message.at),
         message.event.clone(),
@@ -177,7 +163,7 @@ impl Show for Notifier {
             ("target", self.target.clone()),
             ("events", self.events.join(", ")),
             ("status", status(self).into()),
-            ("error", self.error.clone().unwrap_or_else(|| "-".into())),
+            ("error", text_or_dash(&self.error)),
             ("last delivered", or_dash(self.last_delivered_at, local_time)),
             ("pending", self.pending.to_string()),
             ("undeliverable", self.dead.to_string()),

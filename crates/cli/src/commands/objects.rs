@@ -3,7 +3,7 @@
 use crate::{
     args::objects::ObjectList,
     exit::{Exit, Failure, Outcome},
-    output::{Show, bytes, escaped, note, paragraphs, verbatim_grid},
+    output::{Show, bytes, escaped, note, note_warnings, paragraphs, verbatim_grid},
     session::Session,
 };
 use mainstay_api_types::routes;
@@ -23,10 +23,11 @@ struct Listing<'a> {
     is_filtered: bool,
 }
 
-pub(crate) async fn run(session: &Session, args: ObjectList, kind: ObjectKind) -> Outcome {
-    let query = Vec::from_iter(args.filter.as_deref().map(|filter| ("filter", filter)));
-    let objects =
-        session.get(routes::list_cluster_objects(&args.cluster).with_query(&query)).await?;
+pub(crate) async fn run(session: &Session, args: ObjectList, kind: ObjectKind) -> Outcome<()> {
+    let query = [("filter", args.filter.as_deref())];
+    let objects = session
+        .get(routes::list_cluster_objects(&args.cluster).with_optional_query(&query))
+        .await?;
     if objects.kind != kind {
         return Err(Failure::usage(format!(
             "cluster {0} has no {1}; use `mainstay cluster {2} {0}`",
@@ -42,7 +43,7 @@ pub(crate) async fn run(session: &Session, args: ObjectList, kind: ObjectKind) -
             note(format!("warning: the list of {noun} leaves out {count}; use --filter"));
         }
     }
-    objects.warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
+    note_warnings(&objects.warnings);
     if !objects.warnings.is_empty() {
         let message = format!(
             "the {0} of {1} were read only in part; see `mainstay cluster show {1}`, and try again",
@@ -51,7 +52,7 @@ pub(crate) async fn run(session: &Session, args: ObjectList, kind: ObjectKind) -
         );
         return Err(Failure::new(Exit::Failed, message));
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 fn number_or_unknown(figure: Option<u64>) -> String {

@@ -3,8 +3,8 @@
 use super::cluster;
 use crate::{
     args::offsite::{ClusterStorages, UseStorage},
-    exit::{Exit, Failure, Outcome},
-    output::{Row, Show, card, cell, local_time, note, or_dash},
+    exit::{Exit, Failure, Outcome, catch_done},
+    output::{Row, Show, card, cell, local_time, note, or_dash, text_or_dash},
     session::Session,
 };
 use mainstay_api_types::{
@@ -31,24 +31,16 @@ impl Show for Storages {
 }
 
 /// Shows the cluster's storages, after replacing them if the arguments name any.
-pub(super) async fn cluster_storages(session: &Session, args: ClusterStorages) -> Outcome {
+pub(super) async fn cluster_storages(session: &Session, args: ClusterStorages) -> Outcome<()> {
     let name = &args.cluster.name;
     let body = PatchCluster { storages: Some(args.storages.concat()), ..PatchCluster::default() };
-    let cluster = match args.storages.is_empty() {
-        true => Some(cluster::get(session, name).await?),
-        false => {
-            session
-                .send_or_plan(
-                    routes::patch_cluster(name, &body),
-                    &format!("change the storages of {name}"),
-                )
-                .await?
-        }
+    let Cluster { name, storages, offsite, .. } = if args.storages.is_empty() {
+        cluster::get(session, name).await?
+    } else {
+        let action = format!("change the storages of {name}");
+        session.send_or_plan(routes::patch_cluster(name, &body), &action).await?
     };
-    if let Some(Cluster { name, storages, offsite, .. }) = cluster {
-        session.show(&Storages { cluster: name, storages, offsite })?;
-    }
-    Ok(Exit::Done)
+    session.show(&Storages { cluster: name, storages, offsite })
 }
 
 /// The result of `storage use` for one cluster.
@@ -65,7 +57,7 @@ impl Row for FirstBackup {
         "no clusters; new ones use the project's off-site storage by themselves";
     const HEADER: &'static [&'static str] = &["cluster", "first backup", "off-site to", "error"];
     fn cells(&self) -> Vec<String> {
-        let backup = or_dash(self.backup.clone(), |id| id);
+        let backup = text_or_dash(&self.backup);
         vec![
             self.cluster.clone(),
             backup,
@@ -78,7 +70,7 @@ impl Row for FirstBackup {
 /// Adds the storage to the named clusters, or to all except copies, and makes a first backup of
 /// each there. One cluster's failure does not stop the others, unless the server is unreachable or
 /// denies access.
-pub(super) async fn use_storage(session: &Session, args: UseStorage) -> Outcome {
+pub(super) async fn use_storage(session: &Session, args: UseStorage) -> Outcome<()> {
     let storage = session.get(routes::show_storage(&args.storage)).await?;
     let mut clusters = vec![];
     for name in args.clusters.concat() {
@@ -90,7 +82,8 @@ pub(super) async fn use_storage(session: &Session, args: UseStorage) -> Outcome 
     }
     let mut results = vec![];
     for cluster in clusters {
-        let Some(backup) = first_backup(session, &cluster, &storage.name).await.transpose() else {
+        let outcome = first_backup(session, &cluster, &storage.name).await;
+        let Some(backup) = catch_done(outcome).transpose() else {
             continue;
         };
         if let Err(failure @ Failure { exit: Exit::Unreachable | Exit::NotAllowed, .. }) = backup {
@@ -108,7 +101,7 @@ pub(super) async fn use_storage(session: &Session, args: UseStorage) -> Outcome 
         return results
             .into_iter()
             .find_map(|result| result.error)
-            .map_or(Ok(Exit::Done), |reason| Err(Failure::new(Exit::Failed, reason)));
+            .map_or(Ok(()), |reason| Err(Failure::new(Exit::Failed, reason)));
     }
     session.show(&results)?;
     // An obstacle is the reason why a stored backup does not count as off-site yet.
@@ -126,7 +119,7 @@ pub(super) async fn use_storage(session: &Session, args: UseStorage) -> Outcome 
         );
     }
     match results.iter().filter(|result| result.error.is_some()).count() {
-        0 => Ok(Exit::Done),
+        0 => Ok(()),
         failed => Err(Failure::new(
             Exit::Failed,
             format!("storage {} got no backup of {}", storage.name, pluralize(failed, "cluster")),
@@ -134,29 +127,17 @@ pub(super) async fn use_storage(session: &Session, args: UseStorage) -> Outcome 
     }
 }
 
-/// Adds the storage to the cluster and returns the ID of the first backup there, or `None` if the
-/// plan or the operation was shown instead.
-async fn first_backup(
-    session: &Session,
-    cluster: &Cluster,
-    storage: &str,
-) -> Outcome<Option<String>> {
-    let Some(result) = session
-        .perform_for_result(routes::use_storage(
-            &cluster.id,
-            &dto::UseStorage { storage: storage.into() },
-        ))
-        .await?
-    else {
-        return Ok(None);
-    };
+/// Adds the storage to the cluster and returns the ID of the first backup there.
+async fn first_backup(session: &Session, cluster: &Cluster, storage: &str) -> Outcome<String> {
+    let body = dto::UseStorage { storage: storage.into() };
+    let result = session.perform_for_result(routes::use_storage(&cluster.id, &body)).await?;
     let backup = session.get(routes::show_backup(result.backup.as_str())).await?;
     match backup
         .copies
         .iter()
         .find(|copy| copy.storage == storage && copy.status != BackupStatus::Completed)
     {
-        None => Ok(Some(backup.id)),
+        None => Ok(backup.id),
         Some(copy) => Err(Failure::new(
             Exit::Failed,
             copy.error.as_deref().unwrap_or("the copy was not completed"),
@@ -164,13 +145,11 @@ async fn first_backup(
     }
 }
 
-pub(super) async fn retire(session: &Session, name: &str) -> Outcome {
+pub(super) async fn retire(session: &Session, name: &str) -> Outcome<()> {
     let storage = session.get(routes::show_storage(name)).await?;
     let request =
         routes::retire_storage(&storage.id, &Confirm { confirm: Some(storage.name.clone()) });
-    if session.is_dry_run() {
-        return session.show(&session.plan(&request).await?).map(|()| Exit::Done);
-    }
+    session.plan_if_dry_run(&request).await?;
     session.confirm_with_warnings(&request, &storage.name).await?;
     session.send(&request).await?;
     session.show(&storage)?;
@@ -178,7 +157,7 @@ pub(super) async fn retire(session: &Session, name: &str) -> Outcome {
         "storage {} retired; to check the backups of its clusters: mainstay doctor",
         storage.name
     ));
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Whether the backups lack only copies in off-site storages. Mainstay retries those, so they fail

@@ -2,69 +2,47 @@
 
 use crate::{
     args::operation::OperationVerb,
-    exit::{Exit, Failure, Outcome},
+    exit::{Failure, Outcome},
     follow,
-    output::{Row, Show, card, grid, local_time, note, or_dash, seconds, variant_name},
+    output::{
+        Row, Show, card, grid, local_time, note, or_dash, seconds, text_or_dash, variant_name,
+    },
     session::Session,
 };
-use mainstay_api_types::{Operation, OperationStatus, request::Request, routes};
+use mainstay_api_types::{
+    Operation,
+    OperationStatus::{self, Cancelled, Failed, Stuck, Succeeded},
+    request::Request,
+    routes,
+};
 
-pub(crate) async fn run(session: &Session, verb: OperationVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: OperationVerb) -> Outcome<()> {
     match verb {
-        OperationVerb::List => session.show(&session.list(routes::list_operations()).await?)?,
+        OperationVerb::List => session.list_and_show(routes::list_operations()).await,
         OperationVerb::Show(args) => {
-            session.show(&session.get(routes::show_operation(&args.operation)).await?)?
+            session.get_and_show(routes::show_operation(&args.operation)).await
         }
-        OperationVerb::Watch(args) => watch(session, &args.operation).await?,
-        OperationVerb::Cancel { target, force: false } => {
-            cancel(session, &target.operation).await?
-        }
+        OperationVerb::Watch(args) => watch(session, &args.operation).await,
+        OperationVerb::Cancel { target, force: false } => cancel(session, &target.operation).await,
         OperationVerb::Cancel { target, force: true } => {
-            decide(
-                session,
-                routes::force_cancel_operation,
-                &target.operation,
-                "interrupt",
-                &[OperationStatus::Stuck],
-            )
-            .await?
+            let route = routes::force_cancel_operation;
+            decide(session, route, &target.operation, "interrupt", &[Stuck]).await
         }
         OperationVerb::Retry(args) => {
-            decide(
-                session,
-                routes::retry_operation,
-                &args.operation,
-                "retry",
-                &[OperationStatus::Succeeded],
-            )
-            .await?
+            decide(session, routes::retry_operation, &args.operation, "retry", &[Succeeded]).await
         }
         OperationVerb::Skip(args) => {
-            decide(
-                session,
-                routes::skip_operation,
-                &args.operation,
-                "skip",
-                &[OperationStatus::Succeeded],
-            )
-            .await?
+            decide(session, routes::skip_operation, &args.operation, "skip", &[Succeeded]).await
         }
         OperationVerb::Abandon(args) => {
-            decide(
-                session,
-                routes::abandon_operation,
-                &args.operation,
-                "abandon",
-                &[OperationStatus::Failed, OperationStatus::Cancelled],
-            )
-            .await?
+            let route = routes::abandon_operation;
+            decide(session, route, &args.operation, "abandon", &[Failed, Cancelled]).await
         }
     }
-    Ok(Exit::Done)
 }
 
 pub(super) async fn cancel(session: &Session, id: &str) -> Outcome<()> {
-    decide(session, routes::cancel_operation, id, "cancel", &[OperationStatus::Cancelled]).await
+    decide(session, routes::cancel_operation, id, "cancel", &[Cancelled]).await
 }
 
 async fn watch(session: &Session, id: &str) -> Outcome<()> {
@@ -73,11 +51,7 @@ async fn watch(session: &Session, id: &str) -> Outcome<()> {
         return session.show(&operation);
     }
     session.track_operation(&operation.id);
-    show_if_expected(
-        session,
-        follow::until_ended(&session.client, operation).await?,
-        &[OperationStatus::Succeeded],
-    )
+    session.show(&follow::until_succeeded(&session.client, operation).await?)
 }
 
 /// Sends the user's decision about an operation, and waits for the operation. `expected` lists the
@@ -89,30 +63,18 @@ async fn decide(
     verb: &str,
     expected: &[OperationStatus],
 ) -> Outcome<()> {
-    let Some(operation) =
-        session.send_or_describe(route(id), &format!("{verb} operation {id}")).await?
-    else {
-        return Ok(());
-    };
+    let operation = session.send_or_describe(route(id), &format!("{verb} operation {id}")).await?;
     session.track_operation(&operation.id);
     if session.common.no_wait {
         session.show(&operation)?;
         note(format!("to follow the operation: mainstay operation watch {id}"));
         return Ok(());
     }
-    show_if_expected(session, follow::until_ended(&session.client, operation).await?, expected)
-}
-
-/// Shows the operation if it has an expected status, and otherwise returns its failure.
-fn show_if_expected(
-    session: &Session,
-    operation: Operation,
-    expected: &[OperationStatus],
-) -> Outcome<()> {
-    if operation.status.known().is_some_and(|status| expected.contains(&status)) {
-        session.show(&operation)
+    let ended = follow::until_ended(&session.client, operation).await?;
+    if ended.status.known().is_some_and(|status| expected.contains(&status)) {
+        session.show(&ended)
     } else {
-        Err(Failure::from_operation(&operation))
+        Err(Failure::from_operation(&ended))
     }
 }
 
@@ -124,9 +86,9 @@ impl Row for Operation {
         vec![
             self.id.clone(),
             self.kind.clone(),
-            self.cluster.clone().unwrap_or_else(|| "-".into()),
+            text_or_dash(&self.cluster),
             variant_name(&self.status),
-            self.step.clone().unwrap_or_else(|| "-".into()),
+            text_or_dash(&self.step),
             self.requested_by.clone(),
             local_time(self.created_at),
             or_dash(self.finished_at.map(|time| time.seconds_since(self.created_at)), seconds),
@@ -139,7 +101,7 @@ impl Show for Operation {
         let mut fields = vec![
             ("id", self.id.clone()),
             ("kind", self.name()),
-            ("cluster", self.cluster.clone().unwrap_or_else(|| "-".into())),
+            ("cluster", text_or_dash(&self.cluster)),
             ("status", format!("{} ({} %)", variant_name(&self.status), self.percent)),
             ("requested by", self.requested_by.clone()),
             ("created", local_time(self.created_at)),

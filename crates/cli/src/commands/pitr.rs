@@ -2,14 +2,14 @@
 
 use crate::{
     args::cluster::{Pitr, PitrState},
-    exit::{Exit, Failure, Outcome},
+    exit::{Failure, Outcome},
     output::{Show, card, clean, local_time, note, or_dash, yes_no},
     session::Session,
 };
 use mainstay_api_types::{PointInTime, SetPointInTime, routes};
 use mainstay_model::text::pluralize;
 
-pub(crate) async fn run(session: &Session, args: Pitr) -> Outcome {
+pub(crate) async fn run(session: &Session, args: Pitr) -> Outcome<()> {
     let (state, name) = args.state_and_cluster().map_err(Failure::usage)?;
     if state == PitrState::Show {
         return show(session, name).await;
@@ -19,21 +19,18 @@ pub(crate) async fn run(session: &Session, args: Pitr) -> Outcome {
         storages: args.storages.concat(),
         keep_days: args.keep_days,
     };
-    if session.perform(routes::set_point_in_time(name, &body)).await?.is_none() {
-        return Ok(Exit::Done);
-    }
+    session.perform(routes::set_point_in_time(name, &body)).await?;
     show(session, name).await?;
     if state == PitrState::On {
         note(format!(
             "next: mainstay restore plan --until TIME --to {name}, or --from-cluster {name} --new NAME"
         ));
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
-async fn show(session: &Session, name: &str) -> Outcome {
-    session.show(&session.get(routes::show_point_in_time(name)).await?)?;
-    Ok(Exit::Done)
+async fn show(session: &Session, name: &str) -> Outcome<()> {
+    session.get_and_show(routes::show_point_in_time(name)).await
 }
 
 /// Describes the recovery window in one line.

@@ -2,18 +2,17 @@
 
 use crate::{
     args::plan::PlanVerb,
-    exit::{Exit, Outcome},
+    exit::Outcome,
     output::{Row, or_dash},
     session::Session,
 };
 use mainstay_api_types::{SizePlan, routes};
 use mainstay_model::amount::approximate_size;
 
-pub(crate) async fn run(session: &Session, verb: PlanVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: PlanVerb) -> Outcome<()> {
     match verb {
-        PlanVerb::List => session.show(&session.list(routes::list_plans()).await?)?,
+        PlanVerb::List => session.list_and_show(routes::list_plans()).await,
     }
-    Ok(Exit::Done)
 }
 
 impl Row for SizePlan {

@@ -2,32 +2,22 @@
 
 use crate::{
     args::project::ProjectVerb,
-    exit::{Exit, Outcome},
+    exit::Outcome,
     output::{Row, Show, card, local_time, yes_no},
     session::Session,
 };
 use mainstay_api_types::{CreateProject, Project, routes};
 
-pub(crate) async fn run(session: &Session, verb: ProjectVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: ProjectVerb) -> Outcome<()> {
     match verb {
-        ProjectVerb::List => session.show(&session.list(routes::list_projects()).await?)?,
-        ProjectVerb::Show { name } => {
-            session.show(&session.get(routes::show_project(&name)).await?)?
+        ProjectVerb::List => session.list_and_show(routes::list_projects()).await,
+        ProjectVerb::Show { name } => session.get_and_show(routes::show_project(&name)).await,
+        ProjectVerb::Create { name } => {
+            let action = format!("create project {name}");
+            session.send_and_show(routes::create_project(&CreateProject { name }), &action).await
         }
-        ProjectVerb::Create { name } => create(session, name).await?,
-        ProjectVerb::RecoveryKey(args) => return super::recovery_key::run(session, args).await,
+        ProjectVerb::RecoveryKey(args) => super::recovery_key::run(session, args).await,
     }
-    Ok(Exit::Done)
-}
-
-async fn create(session: &Session, name: String) -> Outcome<()> {
-    let action = format!("create project {name}");
-    if let Some(project) =
-        session.send_or_plan(routes::create_project(&CreateProject { name }), &action).await?
-    {
-        session.show(&project)?;
-    }
-    Ok(())
 }
 
 impl Row for Project {

@@ -4,7 +4,7 @@ use crate::{
     args::provider::{NewMachines, OptionalProviderArgs, Settings, Verb},
     exit::{Exit, Failure, Outcome},
     input,
-    output::{Row, Show, bytes, card, grid, note, or_dash, variant_name, yes_no},
+    output::{Row, Show, bytes, card, grid, note, text_or_dash, variant_name, with_reason, yes_no},
     session::Session,
 };
 use mainstay_api_types::{
@@ -12,47 +12,36 @@ use mainstay_api_types::{
     ProviderCheck, ProviderRegion, RemoveProvider, routes,
 };
 
-pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome<()> {
     match verb {
         Verb::Add { name, kind, endpoint, settings } => {
-            add(session, name, kind, endpoint, settings).await?
+            add(session, name, kind, endpoint, settings).await
         }
-        Verb::List => session.show(&session.list(routes::list_providers()).await?)?,
+        Verb::List => session.list_and_show(routes::list_providers()).await,
         Verb::Set { target, settings } => {
             let request = routes::change_provider(&target.provider, &read_settings(settings)?);
-            session
-                .send_or_plan(request, &format!("change provider {}", target.provider))
-                .await?
-                .map_or(Ok(()), |changed| session.show(&changed))?;
+            session.send_and_show(request, &format!("change provider {}", target.provider)).await
         }
         Verb::Check(target) => {
             let check = session.send(&routes::check_provider(&target.provider)).await?;
             session.show(&check)?;
-            return if check.ok {
-                Ok(Exit::Done)
-            } else {
-                Err(Failure::new(Exit::Failed, "not all calls succeeded"))
-            };
+            if !check.ok {
+                return Err(Failure::new(Exit::Failed, "not all calls succeeded"));
+            }
+            Ok(())
         }
-        Verb::Regions(target) => session.show(
-            &session
-                .list(routes::list_provider_regions(&resolve_name(session, target).await?))
-                .await?,
-        )?,
+        Verb::Regions(target) => {
+            let name = resolve_name(session, target).await?;
+            session.list_and_show(routes::list_provider_regions(&name)).await
+        }
         Verb::Plans { target, region } => {
-            session.show(&plans(session, &resolve_name(session, target).await?, &region).await?)?
+            session.show(&plans(session, &resolve_name(session, target).await?, &region).await?)
         }
         Verb::Machines { provider } => {
-            session.show(
-                &session
-                    .list(
-                        routes::list_machines()
-                            .with_query(&input::query_pairs(&[("provider", provider)])),
-                    )
-                    .await?,
-            )?;
+            let query = [("provider", provider)];
+            session.list_and_show(routes::list_machines().with_optional_query(&query)).await
         }
-        Verb::DestroyMachine { machine } => destroy(session, &machine).await?,
+        Verb::DestroyMachine { machine } => destroy(session, &machine).await,
         Verb::Remove { target, keep_machines } => {
             let Provider { name, .. } = find(session, &target.provider).await?;
             let request = routes::remove_provider(
@@ -60,14 +49,13 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
                 &RemoveProvider { confirm: Some(name.clone()), keep_machines },
             );
             session.confirm(&request, &name).await?;
-            if session.send_or_plan(request, &format!("remove provider {name}")).await?.is_some() {
-                note(format!(
-                    "provider {name} removed; Mainstay's firewall costs nothing, and stays until you delete it there"
-                ));
-            }
+            session.send_or_plan(request, &format!("remove provider {name}")).await?;
+            note(format!(
+                "provider {name} removed; Mainstay's firewall costs nothing, and stays until you delete it there"
+            ));
+            Ok(())
         }
     }
-    Ok(Exit::Done)
 }
 
 async fn find(session: &Session, id_or_name: &str) -> Outcome<Provider> {
@@ -148,9 +136,7 @@ async fn add(
         ssh_public_keys,
         max_machines,
     };
-    let Some(provider) = session.send_or_plan(routes::add_provider(&body), &action).await? else {
-        return Ok(());
-    };
+    let provider = session.send_or_plan(routes::add_provider(&body), &action).await?;
     session.show(&provider)?;
     note(format!(
         "next: mainstay provider check {0}, and mainstay provider regions {0}",
@@ -172,9 +158,8 @@ async fn destroy(session: &Session, machine: &str) -> Outcome<()> {
         .map_or(machine.to_lowercase(), |candidate| candidate.name);
     let request = routes::destroy_machine(machine, &Confirm { confirm: Some(name.clone()) });
     session.confirm(&request, &name).await?;
-    if session.perform(request).await?.is_some() {
-        note(format!("machine {name} destroyed"));
-    }
+    session.perform(request).await?;
+    note(format!("machine {name} destroyed"));
     Ok(())
 }
 
@@ -292,9 +277,8 @@ impl Row for Machine {
         &["machine", "provider", "region", "plan", "address", "per month", "status"];
     fn cells(&self) -> Vec<String> {
         let [_, month] = prices(self.price.as_ref());
-        let address = or_dash(self.address.clone(), |address| address);
-        let status = variant_name(&self.status).replace('_', " ")
-            + &self.status_reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        let address = text_or_dash(&self.address);
+        let status = with_reason(variant_name(&self.status).replace('_', " "), &self.status_reason);
         vec![
             self.name.clone(),
             self.provider.clone(),

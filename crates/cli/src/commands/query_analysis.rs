@@ -2,9 +2,11 @@
 
 use crate::{
     args::inspect::{Explain, Indexes, Trend},
-    exit::{Exit, Failure, Outcome},
+    exit::{Failure, Outcome},
     input,
-    output::{Show, bytes, clean, grid, local_time, note, or_dash, paragraphs, seconds},
+    output::{
+        Show, bytes, clean, grid, local_time, note, note_warnings, or_dash, paragraphs, seconds,
+    },
     session::{Session, ask_for_text},
 };
 use mainstay_api_types::{
@@ -13,19 +15,18 @@ use mainstay_api_types::{
 };
 use mainstay_model::{open_enum::OpenEnum, text::pluralize};
 
-pub(crate) async fn trend(session: &Session, args: Trend) -> Outcome {
+pub(crate) async fn trend(session: &Session, args: Trend) -> Outcome<()> {
     let period = input::parse_period(args.period)?;
-    let request = routes::show_query_trend(&args.cluster, &args.query)
-        .with_query(&input::query_pairs(&period));
+    let request = routes::show_query_trend(&args.cluster, &args.query).with_optional_query(&period);
     let trend = session.get(request).await?;
     session.show(&trend)?;
-    warn(&trend.warnings);
-    Ok(Exit::Done)
+    note_warnings(&trend.warnings);
+    Ok(())
 }
 
 /// Shows a query's plan. If the engine needs values for the placeholders, it asks the user for them
 /// and requests the plan again.
-pub(crate) async fn explain(session: &Session, args: Explain) -> Outcome {
+pub(crate) async fn explain(session: &Session, args: Explain) -> Outcome<()> {
     let mut body = ExplainQuery { values: args.value, statement: args.statement };
     // `get` sends no idempotency key, so the server does not store the plan and its values.
     let mut plan = session.get(routes::explain_query(&args.cluster, &args.query, &body)).await?;
@@ -48,7 +49,7 @@ pub(crate) async fn explain(session: &Session, args: Explain) -> Outcome {
     }
     session.show(&plan)?;
     plan.notes.iter().for_each(|text| note(format!("note: {text}")));
-    Ok(Exit::Done)
+    Ok(())
 }
 
 fn list_parameters(labels: &[String]) -> String {
@@ -57,15 +58,11 @@ fn list_parameters(labels: &[String]) -> String {
     lines.join("\n")
 }
 
-pub(crate) async fn index_advice(session: &Session, args: Indexes) -> Outcome {
+pub(crate) async fn index_advice(session: &Session, args: Indexes) -> Outcome<()> {
     let advice = session.get(routes::show_index_advice(&args.cluster)).await?;
     session.show(&advice)?;
-    warn(&advice.warnings);
-    Ok(Exit::Done)
-}
-
-fn warn(warnings: &[String]) {
-    warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
+    note_warnings(&advice.warnings);
+    Ok(())
 }
 
 pub(super) fn mean_time(total_seconds: f64, calls: u64) -> String {

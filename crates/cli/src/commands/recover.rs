@@ -2,7 +2,7 @@
 
 use super::cluster;
 use crate::{
-    exit::{Exit, Outcome},
+    exit::{Outcome, to_exit},
     output::{Row, bytes, clean, local_time, note, or_dash, yes_no},
     session::{Session, ask_for_choice},
 };
@@ -20,12 +20,12 @@ pub const READ_ONLY_NOTE: &str = "the storage is read-only and takes no backups;
 
 /// Has the server recover one cluster, and shows the cluster.
 pub fn recover_cluster(session: &Session, body: Recover) -> LocalBoxFuture<'_, Outcome> {
-    Box::pin(recover_and_show(session, body))
+    Box::pin(async { to_exit(recover_and_show(session, body).await) })
 }
 
-async fn recover_and_show(session: &Session, body: Recover) -> Outcome {
+async fn recover_and_show(session: &Session, body: Recover) -> Outcome<()> {
     let is_read_only = body.as_of.is_some();
-    let Some(operation) = start_and_wait(session, body).await? else { return Ok(Exit::Done) };
+    let operation = start_and_wait(session, body).await?;
     let result: RestoredToNew = operation.result()?;
     for SkippedBackup { backup, doubt } in &result.passed_over {
         note(format!("the newer backup {backup} is damaged and was skipped: {doubt}"));
@@ -44,12 +44,12 @@ async fn recover_and_show(session: &Session, body: Recover) -> Outcome {
         note(READ_ONLY_NOTE);
     }
     note(format!("next: mainstay cluster credentials {}", cluster.name));
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Starts the recovery and waits for it. If the latest backup is suspicious, the user has to choose
 /// one.
-async fn start_and_wait(session: &Session, mut body: Recover) -> Outcome<Option<Operation>> {
+async fn start_and_wait(session: &Session, mut body: Recover) -> Outcome<Operation> {
     // The engines that were last installed. The same offer is not accepted twice in a row.
     let mut installed = None;
     loop {

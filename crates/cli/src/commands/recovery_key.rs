@@ -23,23 +23,16 @@ struct KeyWritten {
 }
 
 /// Lists or removes recovery keys, or writes a key or a kit to `--file`.
-pub(crate) async fn run(session: &Session, args: RecoveryKeyArgs) -> Outcome {
+pub(crate) async fn run(session: &Session, args: RecoveryKeyArgs) -> Outcome<()> {
     if args.list {
-        session.show(&session.get(routes::list_recovery_keys(&args.name)).await?)?;
-        return Ok(Exit::Done);
+        return session.get_and_show(routes::list_recovery_keys(&args.name)).await;
     }
     if let Some(name) = &args.remove {
         let request = routes::remove_recovery_key(&args.name, name);
-        let Some(operation) = session
-            .send_or_plan(request, &format!("remove recovery key {name} of project {}", args.name))
-            .await?
-        else {
-            return Ok(Exit::Done);
-        };
-        if session.wait_for_operation(operation).await?.is_some() {
-            session.show(&session.get(routes::list_recovery_keys(&args.name)).await?)?;
-        }
-        return Ok(Exit::Done);
+        let action = format!("remove recovery key {name} of project {}", args.name);
+        let operation = session.send_or_plan(request, &action).await?;
+        session.wait_for_operation(operation).await?;
+        return session.get_and_show(routes::list_recovery_keys(&args.name)).await;
     }
     let file = args.file.clone().ok_or_else(|| {
         Failure::usage("--file is missing: it names the file to write the key to")
@@ -51,23 +44,12 @@ pub(crate) async fn run(session: &Session, args: RecoveryKeyArgs) -> Outcome {
         (Some(name), _) => {
             let request =
                 routes::add_recovery_key(&args.name, &AddRecoveryKey { name: name.clone() });
-            create_key(
-                session,
-                request,
-                &format!("add recovery key {name} to project {}", args.name),
-                file,
-            )
-            .await
+            let action = format!("add recovery key {name} to project {}", args.name);
+            create_key(session, request, &action, file).await
         }
         (None, true) => {
-            let request = routes::rotate_recovery_key(&args.name);
-            create_key(
-                session,
-                request,
-                &format!("replace the first recovery key of project {}", args.name),
-                file,
-            )
-            .await
+            let action = format!("replace the first recovery key of project {}", args.name);
+            create_key(session, routes::rotate_recovery_key(&args.name), &action, file).await
         }
     }
 }
@@ -84,25 +66,21 @@ pub(super) fn refuse_existing(file: &Path) -> Outcome<()> {
     Ok(())
 }
 
-async fn export(session: &Session, name: &str, file: PathBuf) -> Outcome {
+async fn export(session: &Session, name: &str, file: PathBuf) -> Outcome<()> {
     let request = routes::export_recovery_key(name);
     let action = format!("write the recovery key of project {name} to {}", file.display());
-    let Some(key) = session.send_or_describe(request, &action).await? else {
-        return Ok(Exit::Done);
-    };
+    let key = session.send_or_describe(request, &action).await?;
     write_key(&file, &key.key)?;
     report_written(session, KeyWritten { project: key.project, file })
 }
 
-async fn export_kit(session: &Session, name: &str, file: PathBuf) -> Outcome {
+async fn export_kit(session: &Session, name: &str, file: PathBuf) -> Outcome<()> {
     let request = routes::export_recovery_kit(name);
     let action = format!(
         "write the kit of project {name}, with the credentials of its storages, to {}",
         file.display()
     );
-    let Some(kit) = session.send_or_describe(request, &action).await? else {
-        return Ok(Exit::Done);
-    };
+    let kit = session.send_or_describe(request, &action).await?;
     write_key(&file, &serde_json::to_string_pretty(&kit).map_err(Error::internal)?)?;
     for key in kit.borg.iter().filter(|key| key.key_export.is_none()) {
         let reason = key.error.as_deref().unwrap_or("unknown reason");
@@ -128,21 +106,19 @@ async fn create_key(
     request: Request<RecoveryKeyMade>,
     action: &str,
     file: PathBuf,
-) -> Outcome {
-    let Some(created) = session.send_or_plan(request, action).await? else { return Ok(Exit::Done) };
+) -> Outcome<()> {
+    let created = session.send_or_plan(request, action).await?;
     write_key(&file, &created.key)?;
     let operation = session.get(routes::show_operation(&created.operation)).await?;
-    match session.wait_for_operation(operation).await? {
-        Some(_) => report_written(session, KeyWritten { project: created.project, file }),
-        None => Ok(Exit::Done),
-    }
+    session.wait_for_operation(operation).await?;
+    report_written(session, KeyWritten { project: created.project, file })
 }
 
-fn report_written(session: &Session, key: KeyWritten) -> Outcome {
+fn report_written(session: &Session, key: KeyWritten) -> Outcome<()> {
     session.show(&key)?;
     warn_if_in_data_dir(session, &key.file);
     note("keep the file on another machine: it opens every backup of the project");
-    Ok(Exit::Done)
+    Ok(())
 }
 
 pub(super) fn warn_if_in_data_dir(session: &Session, file: &Path) {

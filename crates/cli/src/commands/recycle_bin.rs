@@ -3,7 +3,7 @@
 use super::cluster::get;
 use crate::{
     args::cluster::{BackupPolicy, Switch, Undelete},
-    exit::{Exit, Failure, Outcome},
+    exit::{Failure, Outcome},
     output::{Row, Show, card, local_time, note, or_dash, variant_name, yes_no},
     session::Session,
 };
@@ -38,10 +38,10 @@ impl Row for DeletedClusterRow {
     }
 }
 
-pub(crate) async fn undelete(session: &Session, args: Undelete) -> Outcome {
+pub(crate) async fn undelete(session: &Session, args: Undelete) -> Outcome<()> {
     let request =
         routes::undelete_cluster(&args.name, &UndeleteCluster { r#as: args.as_name.clone() });
-    let Some(result) = session.perform_for_result(request).await? else { return Ok(Exit::Done) };
+    let result = session.perform_for_result(request).await?;
     let cluster = get(session, result.cluster.as_str()).await?;
     session.show(&cluster)?;
     super::backup_selector::note_backup_of_restore(session, result.restore.as_str()).await;
@@ -53,12 +53,12 @@ pub(crate) async fn undelete(session: &Session, args: Undelete) -> Outcome {
         ));
     }
     note(format!("next: mainstay cluster credentials {}", cluster.name));
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Permanently deletes a cluster in the recycle bin. Looking up a name finds only live clusters, so
 /// the cluster is taken from the list of deleted ones.
-pub(crate) async fn purge(session: &Session, name: &str) -> Outcome {
+pub(crate) async fn purge(session: &Session, name: &str) -> Outcome<()> {
     let clusters = session.list(routes::list_clusters().with_query(&[("deleted", "true")])).await?;
     let mut matching = clusters.into_iter().filter(|cluster| {
         cluster.deleted_at.is_some() && (cluster.id == name || cluster.name == name)
@@ -71,22 +71,21 @@ pub(crate) async fn purge(session: &Session, name: &str) -> Outcome {
     };
     let request = routes::delete_cluster(name, &body);
     session.confirm(&request, &confirmation).await?;
-    let Some(result) = session.perform_for_result(request).await? else { return Ok(Exit::Done) };
+    let result = session.perform_for_result(request).await?;
     session.show(&get(session, result.cluster.as_str()).await?)?;
     note(format!("cluster {confirmation} and its backups were permanently deleted"));
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Shows, changes or applies a cluster's backup policy. Options that are not given keep their
 /// current values.
-pub(crate) async fn policy(session: &Session, args: BackupPolicy) -> Outcome {
+pub(crate) async fn policy(session: &Session, args: BackupPolicy) -> Outcome<()> {
     let current = session.get(routes::show_backup_policy(&args.name)).await?;
     if args.apply {
         return apply(session, &args.name, &current.cluster).await;
     }
     if args.changes_nothing() {
-        session.show(&current)?;
-        return Ok(Exit::Done);
+        return session.show(&current);
     }
     let from = args.from.or(current.from.known()).ok_or_else(|| {
         Failure::usage(format!(
@@ -105,33 +104,22 @@ pub(crate) async fn policy(session: &Session, args: BackupPolicy) -> Outcome {
         confirm: Some(current.cluster.clone()),
     };
     let request = routes::set_backup_policy(&args.name, &body);
-    let plan = session.plan(&request).await?;
-    if session.is_dry_run() {
-        session.show(&plan)?;
-        return Ok(Exit::Done);
-    }
+    let plan = session.preview(&request).await?;
     // The lines after the first one name what the new policy deletes.
     if plan.summary.len() > 1 {
         note(plan.to_text());
         session.confirm_without_plan(&current.cluster).await?;
     }
-    session.show(&session.send(&request).await?)?;
-    Ok(Exit::Done)
+    session.show(&session.send(&request).await?)
 }
 
 /// Applies the policy at once. `id` is the name or ID that the user gave, and `cluster` is the name
 /// to confirm.
-async fn apply(session: &Session, id: &str, cluster: &str) -> Outcome {
+async fn apply(session: &Session, id: &str, cluster: &str) -> Outcome<()> {
     let request = routes::apply_backup_policy(id, &Confirm { confirm: Some(cluster.into()) });
-    let plan = session.plan(&request).await?;
-    if session.is_dry_run() {
-        session.show(&plan)?;
-        return Ok(Exit::Done);
-    }
-    note(plan.to_text());
+    session.print_plan(&request).await?;
     session.confirm_without_plan(cluster).await?;
-    session.show(&session.send(&request).await?)?;
-    Ok(Exit::Done)
+    session.show(&session.send(&request).await?)
 }
 
 impl Show for Policy {

@@ -18,9 +18,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a report may be missing after the rehearsal has stopped waiting or running.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) async fn run(session: &Session, verb: Verb) -> Outcome {
+pub(super) async fn run(session: &Session, verb: Verb) -> Outcome<()> {
     match verb {
-        Verb::List => session.show(&session.get(routes::list_rehearsals()).await?)?,
+        Verb::List => session.get_and_show(routes::list_rehearsals()).await,
         Verb::Show { id, report } => {
             let document = session.get(routes::show_rehearsal_report(&id)).await?;
             let rehearsals = session.get(routes::list_rehearsals()).await?.items;
@@ -32,37 +32,26 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Outcome {
             {
                 session.show(rehearsal)?;
             }
-            report.map_or(Ok(()), |file| save_report(&document.markdown, &file))?;
+            report.map_or(Ok(()), |file| save_report(&document.markdown, &file))
         }
-        Verb::Run => return start(session).await,
+        Verb::Run => start(session).await,
         Verb::Schedule { every, at } => {
             let body = SetRehearsalSchedule {
                 every_days: every,
                 first_at: input::parse_time("--at", at)?,
             };
-            if let Some(rehearsals) = session
-                .send_or_plan(
-                    routes::schedule_rehearsals(&body),
-                    "change the schedule of rehearsals",
-                )
-                .await?
-            {
-                session.show(&rehearsals)?;
-            }
+            let request = routes::schedule_rehearsals(&body);
+            session.send_and_show(request, "change the schedule of rehearsals").await
         }
     }
-    Ok(Exit::Done)
 }
 
 /// Starts a rehearsal, and polls the list of rehearsals until a new report is at its top.
-async fn start(session: &Session) -> Outcome {
-    let Some(mut rehearsals) =
-        session.send_or_plan(routes::start_rehearsal(), "start a rehearsal").await?
-    else {
-        return Ok(Exit::Done);
-    };
+async fn start(session: &Session) -> Outcome<()> {
+    let mut rehearsals =
+        session.send_or_plan(routes::start_rehearsal(), "start a rehearsal").await?;
     if session.common.no_wait {
-        return session.show(&rehearsals).map(|()| Exit::Done);
+        return session.show(&rehearsals);
     }
     note(
         "the rehearsal is running on the server; if you stop waiting, `mainstay rehearsal show` has its result later",
@@ -73,7 +62,8 @@ async fn start(session: &Session) -> Outcome {
         if let Some(report) =
             rehearsals.items.first().filter(|report| Some(&report.id) != previous.as_ref())
         {
-            return session.show(report).and_then(|()| to_outcome(report));
+            session.show(report)?;
+            return to_outcome(report).map(drop);
         }
         if rehearsals.requested_at.is_some() || rehearsals.started_at.is_some() {
             wait.reset();

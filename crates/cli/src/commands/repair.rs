@@ -17,7 +17,7 @@ const MAX_STEPS: usize = 30;
 
 /// Lists the remedies for a cluster. With `--yes`, it performs those that lose nothing, one at a
 /// time, and reads the list again after each.
-pub(super) async fn run(session: &Session, name: &str) -> Outcome {
+pub(super) async fn run(session: &Session, name: &str) -> Outcome<()> {
     let mut repair = session.get(routes::show_repair(name)).await?;
     if !session.common.yes || session.is_dry_run() {
         session.show(&repair)?;
@@ -27,7 +27,7 @@ pub(super) async fn run(session: &Session, name: &str) -> Outcome {
                 repair.cluster
             ));
         }
-        return Ok(Exit::Done);
+        return Ok(());
     }
     let mut tried = vec![];
     for _ in 0..MAX_STEPS {
@@ -43,7 +43,7 @@ pub(super) async fn run(session: &Session, name: &str) -> Outcome {
     }
     session.show(&repair)?;
     match repair.remedies.is_empty() {
-        true => Ok(Exit::Done),
+        true => Ok(()),
         false => Err(Failure::new(
             Exit::Failed,
             format!(

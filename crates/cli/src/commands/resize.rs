@@ -3,13 +3,13 @@
 use super::cluster;
 use crate::{
     args::resize::{Resize, WindowArgs},
-    exit::{Exit, Failure, Outcome},
+    exit::{Failure, Outcome},
     output::note,
     session::Session,
 };
 use mainstay_api_types::{NodeSize, PlanMaintenance, SizePlan, routes};
 
-pub(crate) async fn resize(session: &Session, args: Resize) -> Outcome {
+pub(crate) async fn resize(session: &Session, args: Resize) -> Outcome<()> {
     match (args.size.to_request(), args.timing.cancel) {
         (None, false) => {
             Err(Failure::usage("choose a size with --plan, or with --cpus, --memory and --disk"))
@@ -25,42 +25,31 @@ pub(crate) async fn resize_or_restart(
     name: &str,
     size: Option<NodeSize>,
     timing: WindowArgs,
-) -> Outcome {
-    // This is false if `--dry-run` or `--no-wait` has shown the plan or the operation instead.
-    let is_done = match (timing.window, size) {
+) -> Outcome<()> {
+    match (timing.window, size) {
         _ if timing.cancel => {
-            let request = routes::cancel_maintenance(name);
-            session
-                .send_or_plan(request, &format!("cancel the planned restart or resize of {name}"))
-                .await?
-                .is_some()
+            let action = format!("cancel the planned restart or resize of {name}");
+            session.send_or_plan(routes::cancel_maintenance(name), &action).await?;
         }
         (Some(window), size) => {
-            let request = routes::plan_maintenance(
-                name,
-                &PlanMaintenance { window, time_zone: timing.time_zone, size },
-            );
+            let body = PlanMaintenance { window, time_zone: timing.time_zone, size };
+            let request = routes::plan_maintenance(name, &body);
+            session.plan_if_dry_run(&request).await?;
             session.print_warnings(&request).await?;
-            match session.is_dry_run() {
-                true => session.show(&session.plan(&request).await?).map(|()| false)?,
-                false => session.send(&request).await.map(|_| true)?,
-            }
+            session.send(&request).await?;
         }
         (None, Some(size)) => {
             let request = routes::resize_cluster(name, &size);
             session.print_warnings(&request).await?;
-            let result = session.perform_for_result(request).await?;
-            if result.as_ref().is_some_and(|result| !result.restarted) {
+            if !session.perform_for_result(request).await?.restarted {
                 note("no node had to restart");
             }
-            result.is_some()
         }
-        (None, None) => session.perform(routes::restart_cluster(name)).await?.is_some(),
-    };
-    if is_done {
-        session.show(&cluster::get(session, name).await?)?;
+        (None, None) => {
+            session.perform(routes::restart_cluster(name)).await?;
+        }
     }
-    Ok(Exit::Done)
+    cluster::show(session, name).await
 }
 
 pub fn describe_size(size: &SizePlan) -> String {

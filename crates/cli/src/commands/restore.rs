@@ -3,11 +3,11 @@
 use super::extract;
 use crate::{
     args::restore::{RestoreOptions, Verb},
-    exit::{Exit, Outcome},
+    exit::Outcome,
     input,
     output::{
         Row, Show, bytes, card, clean, in_local_time, local_time, note, or_dash, seconds,
-        status_name,
+        status_name, text_or_dash,
     },
     session::Session,
 };
@@ -16,28 +16,22 @@ use mainstay_model::{ErrorCode, restore::RestoreStatus};
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
-pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome<()> {
     match verb {
-        Verb::Plan(args) => session.show(&plan(session, &build_request(session, args)?).await?)?,
-        Verb::Run(args) => restore(session, build_request(session, args)?).await?,
-        Verb::Extract(args) => extract::run(session, args).await?,
+        Verb::Plan(args) => session.show(&plan(session, &build_request(session, args)?).await?),
+        Verb::Run(args) => restore(session, build_request(session, args)?).await,
+        Verb::Extract(args) => extract::run(session, args).await,
         Verb::Steps(args) => {
-            super::attached::show_steps(
-                session,
-                &super::backup_selector::resolve(session, args).await?,
-            )
-            .await?
+            let backup = super::backup_selector::resolve(session, args).await?;
+            super::attached::show_steps(session, &backup).await
         }
         Verb::List { filter } => {
-            let cluster = filter.cluster;
-            let query: Vec<(&str, &str)> =
-                cluster.iter().map(|name| ("cluster", name.as_str())).collect();
-            session.show(&session.list(routes::list_restores().with_query(&query)).await?)?;
+            let query = [("cluster", filter.cluster)];
+            session.list_and_show(routes::list_restores().with_optional_query(&query)).await
         }
-        Verb::Show(args) => session.show(&get(session, &args.restore).await?)?,
-        Verb::Undo(args) => undo(session, &args.restore).await?,
+        Verb::Show(args) => session.show(&get(session, &args.restore).await?),
+        Verb::Undo(args) => undo(session, &args.restore).await,
     }
-    Ok(Exit::Done)
 }
 
 async fn get(session: &Session, id: &str) -> Outcome<Restore> {
@@ -45,34 +39,24 @@ async fn get(session: &Session, id: &str) -> Outcome<Restore> {
 }
 
 fn build_request(session: &Session, args: RestoreOptions) -> Outcome<RestoreRequest> {
-    let RestoreOptions {
-        backup,
-        until,
-        from_cluster,
-        to,
-        new,
-        expires,
-        shards,
-        storage,
-        accept_differences,
-        delta,
-        skip_safety_backup,
-    } = args;
-    input::check_source(backup.as_deref(), until.as_deref(), from_cluster.as_deref())?;
-    let until = input::parse_time("--until", until)?;
+    input::check_source(
+        args.backup.as_deref(),
+        args.until.as_deref(),
+        args.from_cluster.as_deref(),
+    )?;
     Ok(RestoreRequest {
-        backup,
-        until,
-        from_cluster,
-        to,
-        new,
-        expires,
-        shards,
-        storage,
+        backup: args.backup,
+        until: input::parse_time("--until", args.until)?,
+        from_cluster: args.from_cluster,
+        to: args.to,
+        new: args.new,
+        expires: args.expires,
+        shards: args.shards,
+        storage: args.storage,
+        accept_differences: args.accept_differences,
+        delta: args.delta,
+        skip_safety_backup: args.skip_safety_backup,
         confirm: None,
-        accept_differences,
-        delta,
-        skip_safety_backup,
         use_installed: session.common.no_install,
     })
 }
@@ -98,11 +82,8 @@ async fn restore(session: &Session, mut request: RestoreRequest) -> Outcome<()> 
     } else {
         super::backup_selector::note_backup(session, &plan.backup, plan.until).await;
     }
-    let Some(result) =
-        session.perform_for_result(routes::run_restore(&request).with_if_match(&plan.hash)).await?
-    else {
-        return Ok(());
-    };
+    let result =
+        session.perform_for_result(routes::run_restore(&request).with_if_match(&plan.hash)).await?;
     session.show(&get(session, result.restore.as_str()).await?)?;
     if let Some(outage) = result.away_seconds {
         note(format!("the cluster was unavailable for {}", seconds(outage)));
@@ -154,7 +135,7 @@ async fn undo(session: &Session, id: &str) -> Outcome<()> {
         routes::undo_restore(id, &Confirm { confirm: Some(restore.target_cluster.clone()) });
     session.confirm(&request, &restore.target_cluster).await?;
     let started = Instant::now();
-    let Some(result) = session.perform_for_result(request).await? else { return Ok(()) };
+    let result = session.perform_for_result(request).await?;
     let duration = started.elapsed();
     let report = UndoReport { restore: get(session, result.restore.as_str()).await?, duration };
     session.show(&report)?;
@@ -225,7 +206,7 @@ impl Show for Restore {
                 or_dash(self.finished_at.map(|time| time.seconds_since(self.started_at)), seconds),
             ),
             ("old data kept until", or_dash(self.previous_data_until, local_time)),
-            ("safety backup", self.safety_backup.clone().unwrap_or_else(|| "-".into())),
+            ("safety backup", text_or_dash(&self.safety_backup)),
         ];
         fields.extend(self.undoes.clone().map(|id| ("undo of", id)));
         fields.extend(self.until.map(|time| ("point in time", local_time(time))));
@@ -244,7 +225,7 @@ impl Show for RestorePlan {
             ("target", format!("{} ({})", self.target, self.action.replace('_', " "))),
             ("engine", format!("{} {}", self.engine, self.engine_version)),
             ("data as of", local_time(self.recovery_point)),
-            ("position", self.position.clone().unwrap_or_else(|| "-".into())),
+            ("position", text_or_dash(&self.position)),
             (
                 "space needed",
                 if self.space_needed_bytes == 0 {

@@ -1,17 +1,8 @@
 //! `mainstay backup tests`
 
-use crate::{
-    exit::{Exit, Outcome},
-    output::{Row, local_time, or_dash, seconds, variant_name},
-    session::Session,
-};
-use mainstay_api_types::{DrillRun, routes};
+use crate::output::{Row, local_time, or_dash, seconds, variant_name};
+use mainstay_api_types::DrillRun;
 use mainstay_model::{assertion::CHECK_PREFIX, backup::Check, restore_test::RestoreTestOutcome};
-
-pub(crate) async fn list(session: &Session, name: &str) -> Outcome {
-    session.show(&session.list(routes::list_drills(name)).await?)?;
-    Ok(Exit::Done)
-}
 
 /// Says how many of the user's assertions have passed.
 fn passed_assertions(checks: &[Check]) -> String {

@@ -2,7 +2,7 @@
 
 use crate::{
     args::schedule::{Rule, ScheduleArgs, Set, Verb},
-    exit::{Exit, Outcome},
+    exit::Outcome,
     output::{Row, Show, card, grid, in_zone, local_time, note, or_dash, variant_name, yes_no},
     session::Session,
 };
@@ -20,13 +20,13 @@ const DEFAULT_NAME: &str = "default";
 /// How many upcoming runs `schedule set --dry-run` shows.
 const DRY_RUN_COUNT: u32 = 5;
 
-pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome<()> {
     match verb {
-        Verb::Set(args) => set(session, args).await?,
+        Verb::Set(args) => set(session, args).await,
         Verb::Show(args) => {
             let schedule = find(session, &args).await?;
             session.show(&schedule)?;
-            note_other_schedules(session, &args, &schedule).await?;
+            note_other_schedules(session, &args, &schedule).await
         }
         Verb::List { filter, group } => {
             let cluster = filter.cluster;
@@ -35,16 +35,13 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
             } else {
                 list_request(&cluster, &group)
             };
-            session.show(&session.list(request).await?)?;
+            session.list_and_show(request).await
         }
-        Verb::Pause(args) => set_enabled(session, routes::pause_schedule, &args, "pause").await?,
-        Verb::Resume(args) => {
-            set_enabled(session, routes::resume_schedule, &args, "resume").await?
-        }
-        Verb::Preview { set, count } => preview(session, set, count).await?,
-        Verb::Remove(args) => remove(session, &args).await?,
+        Verb::Pause(args) => set_enabled(session, routes::pause_schedule, &args, "pause").await,
+        Verb::Resume(args) => set_enabled(session, routes::resume_schedule, &args, "resume").await,
+        Verb::Preview { set, count } => preview(session, set, count).await,
+        Verb::Remove(args) => remove(session, &args).await,
     }
-    Ok(Exit::Done)
 }
 
 /// Returns the request for the schedules of a cluster or a group. The arguments name only one of
@@ -220,24 +217,21 @@ async fn set_enabled(
 ) -> Outcome<()> {
     let schedule = find(session, args).await?;
     let action = format!("{verb} schedule {} of {}", schedule.name, owner(&schedule));
-    if let Some(changed) = session.send_or_plan(route(&schedule.id), &action).await? {
-        session.show(&changed)?;
-        note_other_schedules(session, args, &changed).await?;
-    }
-    Ok(())
+    let changed = session.send_or_plan(route(&schedule.id), &action).await?;
+    session.show(&changed)?;
+    note_other_schedules(session, args, &changed).await
 }
 
 async fn remove(session: &Session, args: &ScheduleArgs) -> Outcome<()> {
     let schedule = find(session, args).await?;
     let action = format!("remove schedule {} of {}", schedule.name, owner(&schedule));
-    if session.send_or_plan(routes::remove_schedule(&schedule.id), &action).await?.is_some() {
-        session.show(&schedule)?;
-        note(format!(
-            "schedule {} of {} removed; its backups are kept",
-            schedule.name,
-            owner(&schedule)
-        ));
-    }
+    session.send_or_plan(routes::remove_schedule(&schedule.id), &action).await?;
+    session.show(&schedule)?;
+    note(format!(
+        "schedule {} of {} removed; its backups are kept",
+        schedule.name,
+        owner(&schedule)
+    ));
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 
 use crate::{
     args::sign_in::SecondFactorVerb,
-    exit::{Exit, Failure, Outcome},
+    exit::{Failure, Outcome},
     output::{Show, card, note, yes_no},
     session::Session,
 };
@@ -14,24 +14,20 @@ use mainstay_model::{Error, ErrorCode, text::pluralize};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use std::io::stdin;
 
-pub(crate) async fn run(session: &Session, verb: SecondFactorVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: SecondFactorVerb) -> Outcome<()> {
     match verb {
-        SecondFactorVerb::Show => {
-            session.show(&session.get(routes::show_second_factor()).await?)?
-        }
-        SecondFactorVerb::Enable => enable(session).await?,
+        SecondFactorVerb::Show => session.get_and_show(routes::show_second_factor()).await,
+        SecondFactorVerb::Enable => enable(session).await,
         SecondFactorVerb::Disable => {
             let request = routes::disable_second_factor(&ask_for_proof(session).await?);
-            if session.is_dry_run() {
-                session.send_or_describe(request, "remove your second factor").await?;
-            } else {
-                // As in `enable`, `get` keeps a hash of the password from being stored.
-                session.get(request).await?;
-                note("the second factor is disabled");
-            }
+            session.describe_if_dry_run("remove your second factor")?;
+            // As in `enable`, `get` keeps a hash of the password from being stored.
+            session.get(request).await?;
+            note("the second factor is disabled");
+            Ok(())
         }
         SecondFactorVerb::Require { switch: None } => {
-            session.show(&session.get(routes::show_second_factor_policy()).await?)?
+            session.get_and_show(routes::show_second_factor_policy()).await
         }
         SecondFactorVerb::Require { switch: Some(switch) } => {
             let required = switch == "on";
@@ -40,44 +36,30 @@ pub(crate) async fn run(session: &Session, verb: SecondFactorVerb) -> Outcome {
             } else {
                 "make the second factor optional"
             };
-            if let Some(policy) = session
-                .send_or_plan(
-                    routes::set_second_factor_policy(&SetSecondFactorPolicy { required }),
-                    action,
-                )
-                .await?
-            {
-                session.show(&policy)?;
-            }
+            let request = routes::set_second_factor_policy(&SetSecondFactorPolicy { required });
+            session.send_and_show(request, action).await
         }
         SecondFactorVerb::Reset(args) => {
             let action =
                 format!("remove the second factor of user {}, and sign the user out", args.user);
-            if let Some(result) =
-                session.send_or_plan(routes::reset_second_factor(&args.user), &action).await?
-            {
-                note(format!(
-                    "user {} has no second factor now; {} ended",
-                    args.user,
-                    pluralize(result.ended, "session")
-                ));
-            }
+            let result =
+                session.send_or_plan(routes::reset_second_factor(&args.user), &action).await?;
+            note(format!(
+                "user {} has no second factor now; {} ended",
+                args.user,
+                pluralize(result.ended, "session")
+            ));
+            Ok(())
         }
     }
-    Ok(Exit::Done)
 }
 
 /// Shows a new secret and recovery codes, and then asks for codes until the server accepts one.
 async fn enable(session: &Session) -> Outcome<()> {
     let request = routes::set_up_second_factor(&ask_for_proof(session).await?);
-    if session.is_dry_run() {
-        return session
-            .send_or_describe(request, "set up a second factor, and end your other sessions")
-            .await
-            .map(drop);
-    }
+    session.describe_if_dry_run("set up a second factor, and end your other sessions")?;
     // `get` sends no idempotency key, for which the server would store a fast hash of the password.
-    session.show(&session.get(request).await?)?;
+    session.get_and_show(request).await?;
     note(
         "add the secret to your authenticator app, and keep the recovery codes in a safe place; they are shown only once",
     );

@@ -4,7 +4,7 @@
 use super::engine;
 use crate::{
     args::cluster::Settings as SettingsArgs,
-    exit::{Exit, Failure, Outcome},
+    exit::{Failure, Outcome},
     output::{Show, grid, note},
     session::Session,
 };
@@ -14,7 +14,7 @@ use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
 
 /// Shows or changes a cluster's settings. Among the changes, `None` resets a parameter.
-pub(crate) async fn run(session: &Session, args: SettingsArgs) -> Outcome {
+pub(crate) async fn run(session: &Session, args: SettingsArgs) -> Outcome<()> {
     let mut changes: BTreeMap<_, _> =
         args.set.into_iter().map(|(name, value)| (name, Some(value))).collect();
     for name in args.reset.concat() {
@@ -29,8 +29,7 @@ pub(crate) async fn run(session: &Session, args: SettingsArgs) -> Outcome {
     }
     if changes.is_empty() && !applies_recommended {
         let settings = session.get(routes::show_settings(&args.name)).await?;
-        session.show(&ListedSettings { settings, all: args.all, search: args.search })?;
-        return Ok(Exit::Done);
+        return session.show(&ListedSettings { settings, all: args.all, search: args.search });
     }
     let before = session.get(routes::show_settings(&args.name)).await?;
     let request = routes::patch_settings(
@@ -39,9 +38,7 @@ pub(crate) async fn run(session: &Session, args: SettingsArgs) -> Outcome {
     );
     // The user is asked only if the new settings have unwanted effects on a primary.
     session.confirm_if_plan_has(&request, "primaries_without_room", &args.name).await?;
-    if session.perform(request).await?.is_none() {
-        return Ok(Exit::Done);
-    }
+    session.perform(request).await?;
     let after = session.get(routes::show_settings(&args.name)).await?;
     let is_changed = |parameter: &Parameter| {
         changes.keys().any(|name| name.eq_ignore_ascii_case(&parameter.name))
@@ -57,12 +54,11 @@ pub(crate) async fn run(session: &Session, args: SettingsArgs) -> Outcome {
         .filter(|parameter| is_changed(parameter))
         .map(|parameter| parameter.name.clone())
         .collect();
-    session.show(&ChangedSettings { settings: after, names })?;
-    Ok(Exit::Done)
+    session.show(&ChangedSettings { settings: after, names })
 }
 
 /// Lists the recommended settings, and says how to apply them.
-async fn show_recommended(session: &Session, name: &str, is_only_option: bool) -> Outcome {
+async fn show_recommended(session: &Session, name: &str, is_only_option: bool) -> Outcome<()> {
     if !is_only_option {
         return Err(Failure::usage("--recommended needs --yes if there are other changes"));
     }
@@ -74,7 +70,7 @@ async fn show_recommended(session: &Session, name: &str, is_only_option: bool) -
             "to apply the recommended settings: mainstay cluster settings {name} --recommended --yes"
         ));
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// The settings after a change. People see the changed ones, and scripts get all, as they do

@@ -3,13 +3,13 @@
 use super::cluster;
 use crate::{
     args::shards::Shards,
-    exit::{Exit, Outcome},
+    exit::Outcome,
     output::{Row, bytes, grid, or_dash},
     session::Session,
 };
 use mainstay_api_types::{SetShards, Shard, routes};
 
-pub(crate) async fn run(session: &Session, args: Shards) -> Outcome {
+pub(crate) async fn run(session: &Session, args: Shards) -> Outcome<()> {
     let mut cluster = cluster::get(session, &args.name).await?;
     if let Some(shards) = args.set {
         let converts = cluster.shards.is_empty();
@@ -20,13 +20,10 @@ pub(crate) async fn run(session: &Session, args: Shards) -> Outcome {
         } else {
             session.print_warnings(&request).await?;
         }
-        if session.perform(request).await?.is_none() {
-            return Ok(Exit::Done);
-        }
+        session.perform(request).await?;
         cluster = cluster::get(session, &cluster.id).await?;
     }
-    session.show(&cluster.shards)?;
-    Ok(Exit::Done)
+    session.show(&cluster.shards)
 }
 
 pub fn table(shards: &[Shard]) -> String {

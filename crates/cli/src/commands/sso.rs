@@ -4,27 +4,28 @@ use crate::{
     args::sso::{ProviderOptions, Verb},
     exit::{Exit, Failure, Outcome},
     input,
-    output::{Row, Show, card, grid, lines, local_time, note, or_dash, paragraphs, yes_no},
+    output::{
+        Row, Show, card, grid, lines, local_time, note, or_dash, paragraphs, text_or_dash, yes_no,
+    },
     session::Session,
 };
 use mainstay_api_types::{
-    Confirm, MapGroup, RequireSso, SetSso, Sso, SsoAccount, SsoMapping, SsoTestReport,
-    request::Request, routes,
+    Confirm, MapGroup, RequireSso, SetSso, Sso, SsoAccount, SsoMapping, SsoTestReport, routes,
 };
-use mainstay_model::{Role, amount::format_duration, project};
+use mainstay_model::{Role, amount::format_duration};
 use serde_json::Value;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome<()> {
     match verb {
         Verb::Set(options) => {
             let body = read_options(options)?;
             check_first_provider(session, &body).await?;
-            change(session, routes::set_sso(&body), "save the identity provider").await?
+            session.send_and_show(routes::set_sso(&body), "save the identity provider").await
         }
-        Verb::Show => session.show(&session.get(routes::show_sso()).await?)?,
+        Verb::Show => session.get_and_show(routes::show_sso()).await,
         Verb::Map { group, role, administrator } => {
             if administrator && session.common.project.is_some() {
                 return Err(Failure::usage(
@@ -34,24 +35,16 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
             let action =
                 format!("map the group {group} to {}", role.as_deref().unwrap_or("administrator"));
             let role = role.as_deref().and_then(Role::parse);
-            change(
-                session,
-                routes::map_sso_group(&MapGroup { role, ..mapping(session, group, administrator) }),
-                &action,
-            )
-            .await?;
+            let body = MapGroup { role, ..mapping(session, group, administrator) };
+            session.send_and_show(routes::map_sso_group(&body), &action).await
         }
         Verb::Unmap { group, administrator } => {
             let action = format!("remove the mapping of the group {group}");
-            change(
-                session,
-                routes::unmap_sso_group(&mapping(session, group, administrator)),
-                &action,
-            )
-            .await?;
+            let body = mapping(session, group, administrator);
+            session.send_and_show(routes::unmap_sso_group(&body), &action).await
         }
-        Verb::Test => return test(session).await,
-        Verb::Accounts => session.show(&session.list(routes::list_sso_accounts()).await?)?,
+        Verb::Test => test(session).await,
+        Verb::Accounts => session.list_and_show(routes::list_sso_accounts()).await,
         Verb::Require { switch } => {
             let required = switch == "on";
             let action = if required {
@@ -59,11 +52,10 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
             } else {
                 "accept passwords"
             };
-            change(session, routes::require_sso(&RequireSso { required }), action).await?;
+            session.send_and_show(routes::require_sso(&RequireSso { required }), action).await
         }
-        Verb::Remove => remove(session).await?,
+        Verb::Remove => remove(session).await,
     }
-    Ok(Exit::Done)
 }
 
 fn read_options(options: ProviderOptions) -> Outcome<SetSso> {
@@ -96,28 +88,19 @@ async fn check_first_provider(session: &Session, body: &SetSso) -> Outcome<()> {
 /// Builds a group's mapping without a role: for the whole installation if `administrator` is set,
 /// and otherwise for the current project.
 fn mapping(session: &Session, group: String, administrator: bool) -> MapGroup {
-    let name = session.common.project.as_deref().unwrap_or(project::DEFAULT_NAME);
     MapGroup {
         group,
-        project: (!administrator).then(|| name.to_string()),
+        project: (!administrator).then(|| session.project().to_string()),
         role: None,
         administrator,
     }
 }
 
-async fn change(session: &Session, request: Request<Sso>, action: &str) -> Outcome<()> {
-    if let Some(sso) = session.send_or_plan(request, action).await? {
-        session.show(&sso)?;
-    }
-    Ok(())
-}
-
 /// Starts a test and waits for its result. The wait ends because the server fails a test that
 /// expires.
-async fn test(session: &Session) -> Outcome {
+async fn test(session: &Session) -> Outcome<()> {
     let started =
         session.send_or_plan(routes::start_sso_test(), "start a test of single sign-on").await?;
-    let Some(started) = started else { return Ok(Exit::Done) };
     note(format!(
         "open this link in a browser before {}, and sign in as the person to test:\n\n{}\n",
         local_time(started.expires_at),
@@ -131,7 +114,8 @@ async fn test(session: &Session) -> Outcome {
         }
         if let Some(report) = current.report {
             session.show(&report)?;
-            return Ok(if report.problems.is_empty() { Exit::Done } else { Exit::Failed });
+            let has_passed = report.problems.is_empty();
+            return if has_passed { Ok(()) } else { Err(Failure::new(Exit::Failed, "")) };
         }
     }
 }
@@ -144,16 +128,9 @@ async fn remove(session: &Session) -> Outcome<()> {
         note(consequence);
         session.confirm_without_plan(name).await?;
     }
-    if session
-        .send_or_plan(
-            routes::remove_sso(&Confirm { confirm: name }),
-            &format!("remove single sign-on; {consequence}"),
-        )
-        .await?
-        .is_some()
-    {
-        note("single sign-on removed");
-    }
+    let action = format!("remove single sign-on; {consequence}");
+    session.send_or_plan(routes::remove_sso(&Confirm { confirm: name }), &action).await?;
+    note("single sign-on removed");
     Ok(())
 }
 
@@ -182,11 +159,7 @@ impl Show for Sso {
         }
         let cells = |mapping: &SsoMapping| {
             let role = mapping.role.map_or("administrator", |role| role.text(Role::as_str));
-            vec![
-                mapping.group.clone(),
-                or_dash(mapping.project.clone(), |name| name),
-                role.to_string(),
-            ]
+            vec![mapping.group.clone(), text_or_dash(&mapping.project), role.to_string()]
         };
         format!(
             "{settings}\n\n{}",

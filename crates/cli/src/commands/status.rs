@@ -1,7 +1,7 @@
 //! `mainstay status`: an overview of clusters, alerts and operations.
 
 use crate::{
-    exit::{Exit, Outcome},
+    exit::Outcome,
     output::{Show, cell, clean, table},
     session::Session,
 };
@@ -22,7 +22,7 @@ struct Overview {
     old_gateways: Vec<String>,
 }
 
-pub(crate) async fn run(session: &Session) -> Outcome {
+pub(crate) async fn run(session: &Session) -> Outcome<()> {
     let clusters = session.list(routes::list_clusters()).await?;
     let alerts = session.list(routes::list_alerts().with_query(&[("state", "open")])).await?;
     let mut operations = vec![];
@@ -41,8 +41,7 @@ pub(crate) async fn run(session: &Session) -> Outcome {
         .iter()
         .filter_map(|host| Some(host.gateway.as_ref()?.advice(&host.name)?.text))
         .collect();
-    session.show(&Overview { clusters, alerts, operations, public_certificate, old_gateways })?;
-    Ok(Exit::Done)
+    session.show(&Overview { clusters, alerts, operations, public_certificate, old_gateways })
 }
 
 impl Show for Overview {

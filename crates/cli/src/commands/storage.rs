@@ -4,7 +4,7 @@ use crate::{
     args::storage::{self, LocationArgs, SetStorage, StorageVerb},
     exit::{Exit, Failure, Outcome},
     input,
-    output::{Row, Show, bytes, card, grid, local_time, note, or_dash, yes_no},
+    output::{Row, Show, bytes, card, grid, local_time, note, or_dash, text_or_dash, yes_no},
     session::Session,
 };
 use mainstay_api_types::{
@@ -18,26 +18,22 @@ use mainstay_model::{
 };
 use std::path::PathBuf;
 
-pub(crate) async fn run(session: &Session, verb: StorageVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: StorageVerb) -> Outcome<()> {
     match verb {
-        StorageVerb::Add(args) => add(session, *args).await?,
-        StorageVerb::List => session.show(&session.list(routes::list_storages()).await?)?,
-        StorageVerb::Show(args) => {
-            session.show(&session.get(routes::show_storage(&args.storage)).await?)?
-        }
-        StorageVerb::Check(args) => return check(session, &args.storage).await,
-        StorageVerb::Set(args) => set(session, *args).await?,
-        StorageVerb::Rekey(args) => rekey(session, &args.storage).await?,
-        StorageVerb::Repair(args) => repair(session, &args.storage).await?,
+        StorageVerb::Add(args) => add(session, *args).await,
+        StorageVerb::List => session.list_and_show(routes::list_storages()).await,
+        StorageVerb::Show(args) => session.get_and_show(routes::show_storage(&args.storage)).await,
+        StorageVerb::Check(args) => check(session, &args.storage).await,
+        StorageVerb::Set(args) => set(session, *args).await,
+        StorageVerb::Rekey(args) => rekey(session, &args.storage).await,
+        StorageVerb::Repair(args) => repair(session, &args.storage).await,
         StorageVerb::Undelete(args) => {
-            return undelete(session, &args.storage, input::parse_time("--as-of", args.as_of)?)
-                .await;
+            undelete(session, &args.storage, input::parse_time("--as-of", args.as_of)?).await
         }
-        StorageVerb::Use(args) => return super::offsite::use_storage(session, args).await,
-        StorageVerb::Retire(args) => return super::offsite::retire(session, &args.storage).await,
-        StorageVerb::Remove(args) => remove(session, &args.storage).await?,
+        StorageVerb::Use(args) => super::offsite::use_storage(session, args).await,
+        StorageVerb::Retire(args) => super::offsite::retire(session, &args.storage).await,
+        StorageVerb::Remove(args) => remove(session, &args.storage).await,
     }
-    Ok(Exit::Done)
 }
 
 /// Builds the request that adds a storage. Files with secrets are read here, on the user's machine.
@@ -142,17 +138,11 @@ async fn set(session: &Session, args: SetStorage) -> Outcome<()> {
         || body.secret_key.is_some()
         || body.ssh_key.is_some()
         || body.password.is_some();
-    if let Some(storage) = session
-        .send_or_plan(
-            routes::set_storage(&args.storage, &body),
-            &format!("change storage {}", args.storage),
-        )
-        .await?
-    {
-        session.show(&storage)?;
-        if changes_login {
-            note_outdated_kits(session, &format!("have the old credentials of {}", args.storage));
-        }
+    let action = format!("change storage {}", args.storage);
+    let storage = session.send_or_plan(routes::set_storage(&args.storage, &body), &action).await?;
+    session.show(&storage)?;
+    if changes_login {
+        note_outdated_kits(session, &format!("have the old credentials of {}", args.storage));
     }
     Ok(())
 }
@@ -209,21 +199,20 @@ async fn add(session: &Session, args: storage::AddStorage) -> Outcome<()> {
         ..build_body(args.name, args.place)?
     };
     let action = format!("add storage {}", body.name);
-    if let Some(storage) = session.send_or_plan(routes::add_storage(&body), &action).await? {
-        session.show(&storage)?;
-        // If the directory had to be created, the path may be mistyped or its disk not mounted.
-        let is_creation = |check: &Check| check.name == "directory_created";
-        if storage.last_check.as_ref().is_some_and(|last| last.rows.iter().any(is_creation)) {
-            note(
-                "the directory did not exist and was created. Is the path right, and is the disk mounted? If not, remove this storage and add it again",
-            );
-        }
-        match &storage.covered_clusters {
-            None if args.save_kit.is_none() => note_next_steps(session, &storage).await,
-            covered => {
-                covered.iter().for_each(|clusters| note_covered(&storage.name, clusters));
-                super::kit::hand_over(session, args.save_kit).await?;
-            }
+    let storage = session.send_or_plan(routes::add_storage(&body), &action).await?;
+    session.show(&storage)?;
+    // If the directory had to be created, the path may be mistyped or its disk not mounted.
+    let is_creation = |check: &Check| check.name == "directory_created";
+    if storage.last_check.as_ref().is_some_and(|last| last.rows.iter().any(is_creation)) {
+        note(
+            "the directory did not exist and was created. Is the path right, and is the disk mounted? If not, remove this storage and add it again",
+        );
+    }
+    match &storage.covered_clusters {
+        None if args.save_kit.is_none() => note_next_steps(session, &storage).await,
+        covered => {
+            covered.iter().for_each(|clusters| note_covered(&storage.name, clusters));
+            super::kit::hand_over(session, args.save_kit).await?;
         }
     }
     Ok(())
@@ -257,7 +246,7 @@ async fn note_next_steps(session: &Session, storage: &Storage) {
 /// Says which kit to save again. The recovery kit names only the storages of the project `default`:
 /// Mainstay's own backups there have the logins of all others.
 fn note_outdated_kits(session: &Session, problem: &str) {
-    note(match session.common.project.as_deref().unwrap_or("default") {
+    note(match session.project() {
         "default" => format!(
             "if you saved recovery kits before, they {problem}; to save one, as an administrator: \
              mainstay backup control-plane --save-kit recovery.kit"
@@ -269,15 +258,12 @@ fn note_outdated_kits(session: &Session, problem: &str) {
     });
 }
 
-async fn check(session: &Session, name: &str) -> Outcome {
+async fn check(session: &Session, name: &str) -> Outcome<()> {
     let request = routes::check_storage(name);
-    let Some(report) = session.send_or_describe(request, &format!("check storage {name}")).await?
-    else {
-        return Ok(Exit::Done);
-    };
+    let report = session.send_or_describe(request, &format!("check storage {name}")).await?;
     session.show(&report)?;
     match report.rows.iter().find(|check| check.failed()) {
-        None if report.ok => Ok(Exit::Done),
+        None if report.ok => Ok(()),
         failed => {
             let reason = failed.map_or("the storage is unhealthy".into(), |check| {
                 format!("{}: {}", check.name, check.detail)
@@ -289,31 +275,25 @@ async fn check(session: &Session, name: &str) -> Outcome {
 
 async fn rekey(session: &Session, name: &str) -> Outcome<()> {
     let before = session.get(routes::show_storage(name)).await?;
-    if session.perform(routes::rekey_storage(name)).await?.is_some() {
-        session.show(&session.get(routes::show_storage(before.name.as_str())).await?)?;
-        note(format!(
-            "existing backups are in storage {}-edition-{} until they expire",
-            before.name, before.edition
-        ));
-        note(format!("next: mainstay backup create CLUSTER --storage {}", before.name));
-    }
+    session.perform(routes::rekey_storage(name)).await?;
+    session.get_and_show(routes::show_storage(before.name.as_str())).await?;
+    note(format!(
+        "existing backups are in storage {}-edition-{} until they expire",
+        before.name, before.edition
+    ));
+    note(format!("next: mainstay backup create CLUSTER --storage {}", before.name));
     Ok(())
 }
 
 async fn repair(session: &Session, name: &str) -> Outcome<()> {
-    let Some(result) = session.perform_for_result(routes::repair_storage(name)).await? else {
-        return Ok(());
-    };
+    let result = session.perform_for_result(routes::repair_storage(name)).await?;
     session.show(&result.summary)
 }
 
-async fn undelete(session: &Session, name: &str, as_of: Option<String>) -> Outcome {
-    let Some(result) = session
+async fn undelete(session: &Session, name: &str, as_of: Option<String>) -> Outcome<()> {
+    let result = session
         .perform_for_result(routes::undelete_storage(name, &UndeleteStorage { as_of }))
-        .await?
-    else {
-        return Ok(Exit::Done);
-    };
+        .await?;
     match result.objects {
         0 => note(
             "no object of that time was missing or changed; if backups are still missing, use an earlier time",
@@ -328,16 +308,12 @@ async fn undelete(session: &Session, name: &str, as_of: Option<String>) -> Outco
 
 async fn remove(session: &Session, name: &str) -> Outcome<()> {
     let storage = session.get(routes::show_storage(name)).await?;
-    let removed = session
-        .send_or_plan(routes::remove_storage(name), &format!("remove storage {name}"))
-        .await?;
-    if removed.is_some() {
-        session.show(&storage)?;
-        note(format!(
-            "storage {} removed; the files in {} were not deleted",
-            storage.name, storage.location
-        ));
-    }
+    session.send_or_plan(routes::remove_storage(name), &format!("remove storage {name}")).await?;
+    session.show(&storage)?;
+    note(format!(
+        "storage {} removed; the files in {} were not deleted",
+        storage.name, storage.location
+    ));
     Ok(())
 }
 
@@ -346,7 +322,7 @@ impl Row for Storage {
     const HEADER: &'static [&'static str] =
         &["name", "kind", "region", "off-site", "location", "added", "last check"];
     fn cells(&self) -> Vec<String> {
-        let region = self.region.clone().unwrap_or_else(|| "-".into());
+        let region = text_or_dash(&self.region);
         let health = health_word(self.last_check.as_ref());
         vec![
             self.name.clone(),
@@ -366,7 +342,7 @@ impl Show for Storage {
             ("name", self.name.clone()),
             ("id", self.id.clone()),
             ("kind", self.kind.clone()),
-            ("region", self.region.clone().unwrap_or_else(|| "-".into())),
+            ("region", text_or_dash(&self.region)),
             ("location", self.location.clone()),
             ("off-site", yes_no(self.offsite)),
             ("new backups", takes_backups(self)),

@@ -3,7 +3,7 @@
 use super::{cluster, restore::print_notes};
 use crate::{
     args::copy::{Copy, Expire, Refresh},
-    exit::{Exit, Outcome},
+    exit::Outcome,
     input,
     output::{bytes, local_time, note, yes_no},
     session::Session,
@@ -11,7 +11,7 @@ use crate::{
 use mainstay_api_types::{ClusterCopy, CopyCluster, PatchCluster, routes};
 use mainstay_model::restore::DeltaBytes;
 
-pub(crate) async fn copy(session: &Session, args: Copy) -> Outcome {
+pub(crate) async fn copy(session: &Session, args: Copy) -> Outcome<()> {
     let body = CopyCluster {
         name: args.new.clone(),
         latest: args.latest,
@@ -22,29 +22,21 @@ pub(crate) async fn copy(session: &Session, args: Copy) -> Outcome {
         plan: args.plan,
         expires: args.expires,
     };
-    let Some(result) = session.perform_for_result(routes::copy_cluster(&args.name, &body)).await?
-    else {
-        return Ok(Exit::Done);
-    };
-    session.show(&cluster::get(session, result.cluster.as_str()).await?)?;
+    let result = session.perform_for_result(routes::copy_cluster(&args.name, &body)).await?;
+    cluster::show(session, result.cluster.as_str()).await?;
     note_shared_blocks(result.delta);
     result.emptied.iter().for_each(note);
     print_notes(&result.notes);
     note(format!("next: mainstay cluster credentials {}", args.new));
-    Ok(Exit::Done)
+    Ok(())
 }
 
-pub(crate) async fn refresh(session: &Session, args: Refresh) -> Outcome {
+pub(crate) async fn refresh(session: &Session, args: Refresh) -> Outcome<()> {
     let cluster = cluster::get(session, &args.name).await?;
     if let Some(every) = args.every {
         let body = PatchCluster { refresh: Some(every), ..PatchCluster::default() };
         let action = format!("change when {} is refreshed", cluster.name);
-        if let Some(changed) =
-            session.send_or_plan(routes::patch_cluster(&cluster.id, &body), &action).await?
-        {
-            session.show(&changed)?;
-        }
-        return Ok(Exit::Done);
+        return session.send_and_show(routes::patch_cluster(&cluster.id, &body), &action).await;
     }
     let request = routes::refresh_copy(&cluster.id);
     if !session.common.yes && !session.is_dry_run() {
@@ -57,27 +49,18 @@ pub(crate) async fn refresh(session: &Session, args: Refresh) -> Outcome {
         }
     }
     session.confirm(&request, &cluster.name).await?;
-    if let Some(result) = session.perform_for_result(request).await? {
-        session.show(&cluster::get(session, &cluster.id).await?)?;
-        note_shared_blocks(result.delta);
-        result.emptied.iter().for_each(note);
-        print_notes(&result.notes);
-    }
-    Ok(Exit::Done)
+    let result = session.perform_for_result(request).await?;
+    cluster::show(session, &cluster.id).await?;
+    note_shared_blocks(result.delta);
+    result.emptied.iter().for_each(note);
+    print_notes(&result.notes);
+    Ok(())
 }
 
-pub(crate) async fn expire(session: &Session, args: Expire) -> Outcome {
+pub(crate) async fn expire(session: &Session, args: Expire) -> Outcome<()> {
     let body = PatchCluster { expires: Some(args.expires), ..PatchCluster::default() };
-    if let Some(changed) = session
-        .send_or_plan(
-            routes::patch_cluster(&args.name, &body),
-            &format!("change when {} expires", args.name),
-        )
-        .await?
-    {
-        session.show(&changed)?;
-    }
-    Ok(Exit::Done)
+    let action = format!("change when {} expires", args.name);
+    session.send_and_show(routes::patch_cluster(&args.name, &body), &action).await
 }
 
 /// Returns the fields that `cluster show` prints for a copy.

@@ -2,7 +2,7 @@
 
 use crate::{
     args::{copy::TokenLimits, token::TokenVerb},
-    exit::{Exit, Failure, Outcome},
+    exit::{Failure, Outcome},
     input,
     output::{Row, Show, card, local_time, note, or_dash, yes_no},
     session::Session,
@@ -10,16 +10,15 @@ use crate::{
 use mainstay_api_types::{CopyLimits, CreateToken, Token, TokenCreated, routes};
 use mainstay_model::role::Role;
 
-pub(crate) async fn run(session: &Session, verb: TokenVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: TokenVerb) -> Outcome<()> {
     match verb {
         TokenVerb::Create { name, role, expires, limits } => {
             create(session, name, role.as_deref().and_then(Role::parse), expires.flatten(), *limits)
-                .await?
+                .await
         }
-        TokenVerb::List => session.show(&list(session).await?)?,
-        TokenVerb::Revoke { id } => revoke(session, &find_id(session, id).await?).await?,
+        TokenVerb::List => session.show(&list(session).await?),
+        TokenVerb::Revoke { id } => revoke(session, &find_id(session, id).await?).await,
     }
-    Ok(Exit::Done)
 }
 
 async fn create(
@@ -29,45 +28,34 @@ async fn create(
     expires: Option<i64>,
     limits: TokenLimits,
 ) -> Outcome<()> {
-    let TokenLimits {
-        copies_of,
-        script,
-        allow_no_changes,
-        prefix,
-        plan,
-        latest,
-        max_expires,
-        max_copies,
-    } = limits;
     let action = match role {
         Some(role) => format!("create token {name} with the role {}", role.as_str()),
         None => format!(
             "create token {name} for masked copies of {}",
-            copies_of.as_deref().unwrap_or_default()
+            limits.copies_of.as_deref().unwrap_or_default()
         ),
     };
-    let script = input::read_optional(script)?.unwrap_or_default();
-    let copies = copies_of.map(|cluster| CopyLimits {
+    let script = input::read_optional(limits.script)?.unwrap_or_default();
+    let copies = limits.copies_of.map(|cluster| CopyLimits {
         cluster,
         script,
-        allow_no_changes,
-        prefix,
-        plan,
-        latest,
-        max_expires,
-        max_copies,
+        allow_no_changes: limits.allow_no_changes,
+        prefix: limits.prefix,
+        plan: limits.plan,
+        latest: limits.latest,
+        max_expires: limits.max_expires,
+        max_copies: limits.max_copies,
     });
     let body = CreateToken { name, role, copies, project: session.common.project.clone(), expires };
-    if let Some(created) = session.send_or_plan(routes::create_token(&body), &action).await? {
-        session.show(&created)?;
-        note("the token is shown only once; use it with MAINSTAY_TOKEN or --token");
-        if !created.copies_left_behind.is_empty() {
-            note(format!(
-                "warning: the new token cannot see, replace or delete the copies that were masked with another script: {}; \
+    let created = session.send_or_plan(routes::create_token(&body), &action).await?;
+    session.show(&created)?;
+    note("the token is shown only once; use it with MAINSTAY_TOKEN or --token");
+    if !created.copies_left_behind.is_empty() {
+        note(format!(
+            "warning: the new token cannot see, replace or delete the copies that were masked with another script: {}; \
                  delete each with `mainstay cluster delete NAME`, or let them expire",
-                created.copies_left_behind.join(", ")
-            ));
-        }
+            created.copies_left_behind.join(", ")
+        ));
     }
     Ok(())
 }
@@ -105,9 +93,7 @@ async fn find_id(session: &Session, id_or_name: String) -> Outcome<String> {
 
 async fn revoke(session: &Session, id: &str) -> Outcome<()> {
     let request = routes::revoke_token(id);
-    if session.send_or_plan(request, &format!("revoke token {id}")).await?.is_none() {
-        return Ok(());
-    }
+    session.send_or_plan(request, &format!("revoke token {id}")).await?;
     if let Some(token) =
         session.list(routes::list_tokens()).await?.into_iter().find(|token| token.id == id)
     {

@@ -3,8 +3,8 @@
 use super::cluster;
 use crate::{
     args::upgrade::Upgrade as UpgradeArgs,
-    exit::{Exit, Outcome},
-    output::{clean, in_local_time, note, seconds},
+    exit::Outcome,
+    output::{note, note_warnings, seconds},
     session::Session,
 };
 use mainstay_api_types::{
@@ -15,7 +15,7 @@ use mainstay_api_types::{
 
 /// Cancels, finalizes or undoes an upgrade if an option says so, and otherwise rehearses, schedules
 /// or runs one.
-pub(crate) async fn run(session: &Session, args: UpgradeArgs) -> Outcome {
+pub(crate) async fn run(session: &Session, args: UpgradeArgs) -> Outcome<()> {
     let cluster = cluster::get(session, &args.name).await?;
     let confirm = Some(cluster.name.clone());
     if args.cancel {
@@ -23,25 +23,21 @@ pub(crate) async fn run(session: &Session, args: UpgradeArgs) -> Outcome {
         session
             .send_or_plan(request, &format!("cancel the planned upgrade of {}", cluster.name))
             .await?;
-        return Ok(Exit::Done);
+        return Ok(());
     }
     if args.finalize {
         let request = routes::finalize_upgrade(&cluster.id, &Confirm { confirm });
         session.confirm(&request, &cluster.name).await?;
-        if session.perform(request).await?.is_some() {
-            session.show(&cluster::get(session, &cluster.id).await?)?;
-        }
-        return Ok(Exit::Done);
+        session.perform(request).await?;
+        return cluster::show(session, &cluster.id).await;
     }
     if args.undo {
         let request = routes::undo_upgrade(&cluster.id, &Confirm { confirm });
         session.confirm(&request, &cluster.name).await?;
-        let Some(result) = session.perform_for_result(request).await? else {
-            return Ok(Exit::Done);
-        };
-        session.show(&cluster::get(session, &cluster.id).await?)?;
-        print_warnings(&result.warnings);
-        return Ok(Exit::Done);
+        let result = session.perform_for_result(request).await?;
+        cluster::show(session, &cluster.id).await?;
+        note_warnings(&result.warnings);
+        return Ok(());
     }
     let UpgradeArgs { to, with, rehearse, window, time_zone, .. } = args.clone();
     let request = routes::upgrade_cluster(
@@ -60,10 +56,10 @@ pub(crate) async fn run(session: &Session, args: UpgradeArgs) -> Outcome {
     if target_version.is_some() && !args.rehearse {
         session.confirm(&request, &cluster.name).await?;
     }
-    let Some(operation) = session.perform(request).await? else { return Ok(Exit::Done) };
+    let operation = session.perform(request).await?;
     match args.rehearse {
         true => session.show(&operation)?,
-        false => session.show(&cluster::get(session, &cluster.id).await?)?,
+        false => cluster::show(session, &cluster.id).await?,
     }
     // An upgrade that waits for its window starts with a rehearsal.
     if let Some(pause) = operation.result::<UpgradeRehearsal>()?.pause_seconds {
@@ -73,7 +69,7 @@ pub(crate) async fn run(session: &Session, args: UpgradeArgs) -> Outcome {
     if let Some(outage) = upgrade.away_seconds {
         note(format!("the cluster was unavailable for {}", seconds(outage)));
     }
-    print_warnings(&upgrade.warnings);
+    note_warnings(&upgrade.warnings);
     match (target_version, args.rehearse) {
         (Some(to), true) => {
             note(format!("to upgrade: mainstay cluster upgrade {} --to {to}", cluster.name))
@@ -87,11 +83,5 @@ pub(crate) async fn run(session: &Session, args: UpgradeArgs) -> Outcome {
         )),
         (None, _) => {}
     }
-    Ok(Exit::Done)
-}
-
-fn print_warnings(warnings: &[String]) {
-    for warning in warnings {
-        note(format!("warning: {}", clean(&in_local_time(warning))));
-    }
+    Ok(())
 }

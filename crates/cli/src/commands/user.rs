@@ -2,8 +2,7 @@
 
 use crate::{
     args::people::UserVerb,
-    commands::member::announce,
-    exit::{Exit, Outcome},
+    exit::Outcome,
     output::{Row, Show, card, local_time, note, or_dash, yes_no},
     session::Session,
 };
@@ -12,65 +11,55 @@ use mainstay_api_types::{
 };
 use mainstay_model::Role;
 
-pub(crate) async fn run(session: &Session, verb: UserVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: UserVerb) -> Outcome<()> {
     match verb {
-        UserVerb::List => session.show(&session.list(routes::list_users()).await?)?,
-        UserVerb::Show(args) => session.show(&session.get(routes::show_user(&args.user)).await?)?,
-        UserVerb::Me => session.show(&session.get(routes::show_me()).await?)?,
+        UserVerb::List => session.list_and_show(routes::list_users()).await,
+        UserVerb::Show(args) => session.get_and_show(routes::show_user(&args.user)).await,
+        UserVerb::Me => session.get_and_show(routes::show_me()).await,
         UserVerb::Administrator { user, switch } => {
             let on = switch == "on";
             patch(session, &user, PatchUser { administrator: Some(on), ..PatchUser::default() })
-                .await?;
+                .await
         }
         UserVerb::Disable(args) => {
             patch(session, &args.user, PatchUser { disabled: Some(true), ..PatchUser::default() })
-                .await?;
+                .await
         }
         UserVerb::Enable(args) => {
             patch(session, &args.user, PatchUser { disabled: Some(false), ..PatchUser::default() })
-                .await?;
+                .await
         }
-        UserVerb::Remove(args) => remove(session, &args.user).await?,
+        UserVerb::Remove(args) => remove(session, &args.user).await,
         UserVerb::ResetPassword(args) => {
             let action = format!("create a link to set a new password for user {}", args.user);
-            create_link(session, routes::create_password_link(&args.user), &action).await?;
+            create_link(session, routes::create_password_link(&args.user), &action).await
         }
         UserVerb::FirstLink => {
-            create_link(
-                session,
-                routes::create_first_link(),
-                "create a new link for the first administrator",
-            )
-            .await?;
+            let action = "create a new link for the first administrator";
+            create_link(session, routes::create_first_link(), action).await
         }
     }
-    Ok(Exit::Done)
 }
 
 async fn patch(session: &Session, user: &str, body: PatchUser) -> Outcome<()> {
     let request = routes::patch_user(user, &body);
-    if announce(session, &request).await? {
-        session.show(&session.send(&request).await?)?;
-    }
-    Ok(())
+    session.print_plan(&request).await?;
+    session.show(&session.send(&request).await?)
 }
 
 async fn remove(session: &Session, user: &str) -> Outcome<()> {
     let user = session.get(routes::show_user(user)).await?;
     let request = routes::delete_user(&user.id, &Confirm { confirm: Some(user.name.clone()) });
-    if announce(session, &request).await? {
-        session.confirm_without_plan(&user.name).await?;
-        session.send(&request).await?;
-        note(format!("user {} deleted", user.name));
-    }
+    session.print_plan(&request).await?;
+    session.confirm_without_plan(&user.name).await?;
+    session.send(&request).await?;
+    note(format!("user {} deleted", user.name));
     Ok(())
 }
 
 async fn create_link(session: &Session, request: Request<LinkMade>, action: &str) -> Outcome<()> {
-    if let Some(link) = session.send_or_plan(request, action).await? {
-        session.show(&link)?;
-        note("the link is shown only once");
-    }
+    session.send_and_show(request, action).await?;
+    note("the link is shown only once");
     Ok(())
 }
 

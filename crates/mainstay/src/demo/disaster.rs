@@ -19,7 +19,7 @@ use mainstay_cli::{
 };
 use mainstay_control::requests::storages;
 use mainstay_drivers::wait::Wait;
-use mainstay_model::{Error, Secret, Time};
+use mainstay_model::{Secret, Time};
 use mainstay_recovery::Kit;
 use std::{
     path::PathBuf,
@@ -137,10 +137,8 @@ async fn change_data(session: &Session, cluster: &str, rows: u32) -> Outcome<(Da
     let has_wal = engine.capabilities.iter().any(|capability| capability == "point_in_time");
     let data = Data::for_engine(&engine.name);
     if !has_wal {
-        let backup = session
-            .perform_for_result(routes::create_backup(cluster, &CreateBackup::default()))
-            .await?;
-        let id = backup.ok_or_else(|| Error::internal("the demo waits for its operations"))?.backup;
+        let request = routes::create_backup(cluster, &CreateBackup::default());
+        let id = session.perform_for_result(request).await?.backup;
         // Some engines note the time of a backup in whole seconds.
         return Ok((
             data,

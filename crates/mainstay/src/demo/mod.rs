@@ -295,10 +295,7 @@ async fn timed<O: DeserializeOwned>(
     request: Request<Operation, O>,
 ) -> Outcome<(f64, O)> {
     let started = Instant::now();
-    let result = session
-        .perform_for_result(request)
-        .await?
-        .ok_or_else(|| Error::internal("the demo waits for its operations"))?;
+    let result = session.perform_for_result(request).await?;
     Ok((started.elapsed().as_secs_f64(), result))
 }
 

@@ -8,9 +8,7 @@ use crate::{
     output::{Show, clean, grid, note},
     session::{Session, ask_yes_no},
 };
-use mainstay_api_types::{
-    MissingRowsRequest, OpenBackup, OperationStatus, output::RowsRestored, routes,
-};
+use mainstay_api_types::{MissingRowsRequest, OpenBackup, output::RowsRestored, routes};
 use mainstay_model::text::pluralize;
 
 pub(super) async fn run(session: &Session, request: MissingRowsRequest) -> Outcome<()> {
@@ -19,32 +17,20 @@ pub(super) async fn run(session: &Session, request: MissingRowsRequest) -> Outco
     if request.count_only || session.common.yes {
         announce_backup(session, &route).await;
         let started = session.send(&route).await?;
-        return match session.wait_for_operation(started).await? {
-            Some(ended) => session.show(&ended.result::<RowsRestored>()?),
-            None => Ok(()),
-        };
+        let ended = session.wait_for_operation(started).await?;
+        return session.show(&ended.result::<RowsRestored>()?);
     }
     if session.common.no_wait {
         return Err(Failure::usage("--no-wait cannot show the counts and ask; add --yes"));
     }
     // The plan refuses a wrong table before the backup is restored for nothing.
     session.plan(&route).await?.summary.iter().take(1).for_each(note);
-    let MissingRowsRequest {
-        backup,
-        until,
-        from_cluster,
-        storage,
-        to,
-        database,
-        tables,
-        allow_changed_parents,
-        ..
-    } = request;
+    let MissingRowsRequest { to, database, tables, allow_changed_parents, .. } = request;
     let source = OpenBackup {
-        backup,
-        until,
-        from_cluster,
-        storage,
+        backup: request.backup,
+        until: request.until,
+        from_cluster: request.from_cluster,
+        storage: request.storage,
         table: tables.first().cloned(),
         more_tables: tables.iter().skip(1).cloned().collect(),
         to: Some(to.clone()),
@@ -91,11 +77,7 @@ async fn count_ask_and_add(
 async fn perform(session: &Session, request: &MissingRowsRequest) -> Outcome<RowsRestored> {
     let started = session.send(&routes::add_missing_rows(request)).await?;
     session.track_operation(&started.id);
-    let ended = follow::until_ended(&session.client, started).await?;
-    if ended.status != OperationStatus::Succeeded {
-        return Err(Failure::from_operation(&ended));
-    }
-    Ok(ended.result()?)
+    Ok(follow::until_succeeded(&session.client, started).await?.result()?)
 }
 
 fn total(rows: &RowsRestored) -> u64 {
