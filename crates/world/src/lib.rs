@@ -12,7 +12,9 @@ pub mod hosts;
 mod invariants;
 mod snapshot;
 
-pub use calls::{add_node, call, copy_backup, kept_backup, set_pitr, start};
+pub use calls::{
+    add_node, allow_only, call, change_password, copy_backup, kept_backup, set_pitr, start, started,
+};
 pub use clients::{Ack, Clients};
 pub use cloud::FakeCloud;
 pub use mainstay_api_types as dto;
@@ -22,10 +24,7 @@ use mainstay_control::{
     Actor, App, AppDependencies, ControlOptions,
     requests::{
         self,
-        clusters::{
-            self,
-            create::{self, NewCluster},
-        },
+        clusters::{self, create},
     },
     services::{
         self,
@@ -421,12 +420,12 @@ pub async fn topology(app: &App, name: &str) -> Result<Topology> {
 }
 
 /// Returns a request to create a cluster with default options.
-pub fn cluster_request(name: &str, engine: &str, replicas: u32) -> NewCluster {
-    NewCluster {
+pub fn cluster_request(name: &str, engine: &str, replicas: u32) -> dto::CreateCluster {
+    dto::CreateCluster {
         name: name.into(),
         engine: engine.into(),
         replicas: Some(replicas),
-        ..NewCluster::default()
+        ..dto::CreateCluster::default()
     }
 }
 
@@ -475,7 +474,8 @@ impl ControlPlane {
     pub async fn deploy(&self, name: &str, engine: &str, replicas: u32) -> Result<Cluster> {
         let mode = self.multi_primary.load(Ordering::Relaxed).then_some(ClusterMode::MultiPrimary);
         let shards = Some(self.shards.load(Ordering::Relaxed)).filter(|shards| *shards > 0);
-        let request = NewCluster { mode, shards, ..cluster_request(name, engine, replicas) };
+        let request =
+            dto::CreateCluster { mode, shards, ..cluster_request(name, engine, replicas) };
         let (_, id) =
             create::create(&self.app, &test_actor(), &project(&self.app).await?, request).await?;
         self.await_success(&id).await?;

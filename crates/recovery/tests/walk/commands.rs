@@ -7,9 +7,7 @@ use mainstay_control::{
         self,
         backups::groups,
         clusters::{
-            self,
-            create::{self, NewCluster},
-            db_users,
+            self, create, db_users,
             deletion::{self, Deletion},
             upgrades,
         },
@@ -23,7 +21,9 @@ use mainstay_drivers::storage::StorageLocation;
 use mainstay_model::{OperationId, ProjectId, Result, cluster::Cluster};
 use mainstay_store::{self as store, storages::StorageRow};
 use mainstay_testkit::machine_loss::{Change, Target};
-use mainstay_world::{ControlPlane, cluster_request, dto, kept_backup, project, test_actor};
+use mainstay_world::{
+    ControlPlane, change_password, cluster_request, dto, kept_backup, project, test_actor,
+};
 use tokio_util::sync::CancellationToken;
 
 pub async fn resolve(app: &App, target: &Target) -> Result<Cluster> {
@@ -45,15 +45,9 @@ pub async fn submit(
     let cluster = resolve(app, target).await;
     let operation = match change {
         Change::Create { has_pitr } => {
-            let pitr = dto::SetPointInTime { on: *has_pitr, ..dto::SetPointInTime::default() };
-            create::create(
-                app,
-                by,
-                &project,
-                NewCluster { pitr: Some(pitr), ..cluster_request(name, engine, 0) },
-            )
-            .await?
-            .1
+            let mut request = cluster_request(name, engine, 0);
+            request.point_in_time.get_or_insert_default().on = *has_pitr;
+            create::create(app, by, &project, request).await?.1
         }
         Change::BackUp => {
             let made = requests::backups::create(app, by, &cluster?, kept_backup()).await?;
@@ -81,7 +75,7 @@ pub async fn submit(
         Change::Delete => {
             deletion::delete(app, by, &cluster?, Deletion { confirm, ..Default::default() }).await?
         }
-        Change::RotatePassword => clusters::rotate_credentials(app, by, &cluster?).await?,
+        Change::RotatePassword => change_password(app, &cluster?).await?,
         Change::CreateUser { name } => {
             let request = serde_json::json!({ "name": name, "access": "read-only" });
             let request =

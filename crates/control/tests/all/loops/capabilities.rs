@@ -12,7 +12,9 @@ use mainstay_control::{
 };
 use mainstay_model::{ErrorKind, OperationId, Result, cluster::Cluster};
 use mainstay_operations::{ExecutionStatus, OperationFilter};
-use mainstay_world::{World, add_node, await_end, cluster, kept_backup, set_pitr, test_actor};
+use mainstay_world::{
+    World, add_node, await_end, change_password, cluster, kept_backup, set_pitr, test_actor,
+};
 
 const VERBS: [&str; 14] = [
     "pitr off",
@@ -53,7 +55,7 @@ async fn submit_verb(app: &App, verb: &str, shop: &Cluster) -> Result<OperationI
             Ok(restores::run(app, &by, &shop.project, &request, &hash).await?.1)
         }
         "back up" => Ok(backups::create(app, &by, shop, kept_backup()).await?.1),
-        "rotate" => clusters::rotate_credentials(app, &by, shop).await,
+        "rotate" => change_password(app, shop).await,
         "configure" => {
             clusters::configure(
                 app,

@@ -2,6 +2,7 @@
 
 use crate::loops::scenario::{Scenario, Shop, check_failed};
 use async_trait::async_trait;
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     ops::clusters::{
@@ -15,11 +16,12 @@ use mainstay_control::{
         clusters::{self, Deletion, attach, create},
     },
 };
-use mainstay_model::{AllowEntry, OperationId, Result, backup::BackupKind};
+use mainstay_model::{OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;
 use mainstay_testkit::fake_engine::attached::ATTACHED;
 use mainstay_world::{
-    ControlPlane, World, cluster, cluster_request, kept_backup, project, test_actor,
+    ControlPlane, World, allow_only, call, change_password, cluster, cluster_request, kept_backup,
+    project, start, test_actor,
 };
 
 pub struct Attach;
@@ -34,9 +36,15 @@ impl Scenario for Attach {
         control.deploy("other", "ledger", 0).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        let request =
-            attach::Attachment { name: "shop".into(), engine: "memo".into(), ..Default::default() };
-        Ok(attach::attach(app, &test_actor(), &project(app).await?, request).await?.1)
+        let request = dto::AttachCluster {
+            name: "shop".into(),
+            engine: "memo".into(),
+            settings: Default::default(),
+            user: None,
+            password: None,
+            schedule: None,
+        };
+        start(attach::attach_cluster(call(app).await?, request)).await
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         if cluster(app, "shop").await.is_ok_and(|shop| shop.setup.attached) != succeeded {
@@ -239,15 +247,9 @@ async fn a_backup_keeps_out_only_what_would_disturb_it() {
     world.fakes.faults.hold("engine.capture");
     let (_, backup) = backups::create(app, &by, &shop, kept_backup()).await.unwrap();
     world.fakes.faults.reached("engine.capture").await;
-    let list = vec![AllowEntry::parse("127.0.0.0/8", "", 0).unwrap()];
-    control
-        .await_success(&clusters::set_allow_list(app, &by, &shop, list).await.unwrap())
-        .await
-        .unwrap();
-    control
-        .await_success(&clusters::rotate_credentials(app, &by, &shop).await.unwrap())
-        .await
-        .unwrap();
+    let list = &["127.0.0.0/8"];
+    control.await_success(&allow_only(app, &shop, list).await.unwrap()).await.unwrap();
+    control.await_success(&change_password(app, &shop).await.unwrap()).await.unwrap();
     assert_eq!(clusters::stop(app, &by, &shop).await.unwrap_err().code, "operation_in_progress");
     world.fakes.faults.release("engine.capture");
     control.await_success(&backup).await.unwrap();

@@ -75,9 +75,9 @@ impl Scenario for On {
 #[derive(Clone)]
 pub struct CreateProtected(pub Shop);
 
-fn protected_request(engine: &str) -> create::NewCluster {
-    create::NewCluster {
-        pitr: Some(switched(true)),
+fn protected_request(engine: &str) -> dto::CreateCluster {
+    dto::CreateCluster {
+        point_in_time: Some(switched(true)),
         first_backup: Some(true),
         ..cluster_request("shop", engine, 0)
     }
@@ -305,8 +305,8 @@ async fn a_plan_says_what_there_is_and_refuses_what_there_is_not() {
 async fn a_cluster_is_created_with_its_log_while_the_storage_is_away() {
     let world = World::new().await.unwrap();
     let control = world.start_control().await.unwrap();
-    let new = |engine: &str| create::NewCluster {
-        pitr: Some(switched(true)),
+    let new = |engine: &str| dto::CreateCluster {
+        point_in_time: Some(switched(true)),
         ..cluster_request("shop", engine, 0)
     };
     let project = project(&control.app).await.unwrap();

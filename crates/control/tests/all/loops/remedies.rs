@@ -10,6 +10,7 @@ mod operator;
 
 use crate::loops::{nodes::force_promotion, rewinds::damaged_page, seeded_random::SeededRandom};
 use failures::Failure;
+use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     requests::{
@@ -27,8 +28,8 @@ use mainstay_model::{
 };
 use mainstay_testkit::fake_engine::voters::VOTES;
 use mainstay_world::{
-    ControlPlane, Saved, World, add_node, await_end, cluster, cluster_request, kept_backup,
-    project, test_actor, topology,
+    ControlPlane, Saved, World, add_node, await_end, change_password, cluster, cluster_request,
+    kept_backup, project, test_actor, topology,
 };
 use operator::Operator;
 use std::{sync::Arc, time::Duration};
@@ -131,7 +132,7 @@ async fn a_replica_that_missed_an_abandoned_rotation_gets_the_password_when_it_r
     // The step fails and so does its undo, which leaves the new password stored.
     world.fakes.faults.fail("engine.accounts", 20, Error::failed("broken".into(), "it is broken"));
     let shop = cluster(app, "shop").await.unwrap();
-    let rotation = clusters::rotate_credentials(app, &test_actor(), &shop).await.unwrap();
+    let rotation = change_password(app, &shop).await.unwrap();
     await_end(&app.runner, &rotation).await.unwrap();
     world.fakes.faults.clear();
     app.runner.abandon(&rotation, "test").await.unwrap();
@@ -165,7 +166,7 @@ async fn prepare(shape: Shape) -> Result<(Arc<World>, Saved, Backup)> {
     }
     let mode = shape.is_multi_primary.then_some(ClusterMode::MultiPrimary);
     let new =
-        create::NewCluster { hosts, mode, ..cluster_request("shop", shape.engine, shape.replicas) };
+        dto::CreateCluster { hosts, mode, ..cluster_request("shop", shape.engine, shape.replicas) };
     control
         .await_success(
             &create::create(&control.app, &test_actor(), &project(&control.app).await?, new)
@@ -235,7 +236,7 @@ async fn request(
     let by = &test_actor();
     Some(match choice {
         0 => clusters::restart(app, by, shop).await,
-        1 => clusters::rotate_credentials(app, by, shop).await,
+        1 => change_password(app, shop).await,
         2 => nodes::promote(app, by, shop, "shop-2", false, Some("shop-2")).await,
         RESYNC => nodes::resync(app, by, shop, &["shop-2".into()], Some("shop")).await,
         4 => add_node(app, shop).await,

@@ -16,7 +16,7 @@ use mainstay_control::{
     },
 };
 use mainstay_model::{
-    AllowEntry, ClusterId, Error, ErrorKind, OperationId, Result, Time,
+    ClusterId, Error, ErrorKind, OperationId, Result, Time,
     backup::Backup,
     cluster::{Cluster, DesiredState},
 };
@@ -26,8 +26,8 @@ use mainstay_operations::{
 };
 use mainstay_store::{Paging, restores::RestoreFilter};
 use mainstay_world::{
-    Ack, ControlPlane, World, add_node, cluster_request, fast_retries, kept_backup, project,
-    test_actor, topology,
+    Ack, ControlPlane, World, add_node, allow_only, change_password, cluster_request, fast_retries,
+    kept_backup, project, test_actor, topology,
 };
 use std::{
     collections::BTreeMap,
@@ -279,7 +279,7 @@ impl Soak {
             "stop" => clusters::stop(app, &by, cluster).await,
             "start" => clusters::start(app, &by, cluster).await,
             "restart" => clusters::restart(app, &by, cluster).await,
-            "rotate" => clusters::rotate_credentials(app, &by, cluster).await,
+            "rotate" => change_password(app, cluster).await,
             "configure" => {
                 let pages = self.random.below(1000) + 1;
                 clusters::configure(
@@ -290,15 +290,7 @@ impl Soak {
                 )
                 .await
             }
-            "allow" => {
-                clusters::set_allow_list(
-                    app,
-                    &by,
-                    cluster,
-                    vec![AllowEntry::parse("127.0.0.0/8", "", 0)?],
-                )
-                .await
-            }
+            "allow" => allow_only(app, cluster, &["127.0.0.0/8"]).await,
             "add_node" => add_node(app, cluster).await,
             "remove_node" => nodes::remove(app, &by, cluster, &node, Some(&node)).await,
             "promote" => nodes::promote(app, &by, cluster, &node, false, Some(&node)).await,

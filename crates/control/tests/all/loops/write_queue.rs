@@ -9,7 +9,9 @@ use mainstay_model::{
     OperationId, backup::BackupStatus, cluster::Cluster, storage_limits::StorageLimits,
 };
 use mainstay_operations::{ExecutionStatus, RunnerOptions};
-use mainstay_world::{ControlPlane, World, fast_retries, kept_backup, project, test_actor};
+use mainstay_world::{
+    ControlPlane, World, change_password, fast_retries, kept_backup, project, test_actor,
+};
 use std::time::Duration;
 
 const MANY: usize = 6;
@@ -119,15 +121,7 @@ async fn a_change_of_the_cluster_does_not_fail_its_waiting_backup() {
     let all = start_backups(&fixture, &control).await;
     stand_in_order(&control, &all, 0).await;
     control
-        .await_success(
-            &requests::clusters::rotate_credentials(
-                &control.app,
-                &test_actor(),
-                &fixture.clusters[1],
-            )
-            .await
-            .unwrap(),
-        )
+        .await_success(&change_password(&control.app, &fixture.clusters[1]).await.unwrap())
         .await
         .unwrap();
     fixture.world.fakes.faults.switch("storage.stalls.local", false);

@@ -6,7 +6,7 @@ use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     requests::{
-        clusters::create::{self, NewCluster},
+        clusters::create,
         monitoring::notifiers,
         storages::{self, NewStorage},
     },
@@ -170,9 +170,9 @@ async fn set_up(control: &ControlPlane, s3: &s3::Server) -> Cluster {
         time_zone: Some("UTC".into()),
         ..Default::default()
     };
-    let new = NewCluster {
-        schedule,
-        pitr: Some(dto::SetPointInTime { on: true, ..Default::default() }),
+    let new = dto::CreateCluster {
+        schedule: Some(schedule),
+        point_in_time: Some(dto::SetPointInTime { on: true, ..Default::default() }),
         ..cluster_request("shop", "ledger", 0)
     };
     let (_, creation) = create::create(&control.app, &test_actor(), &project, new).await.unwrap();
