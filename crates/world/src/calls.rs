@@ -6,7 +6,8 @@ use mainstay_control::{
     App,
     requests::{
         backups::{copy_to_storage, pitr},
-        call::{Call, Content, Plan},
+        call::{Call, Content, Plan, Reply},
+        clusters::{allow_list, login},
         nodes::addition,
     },
 };
@@ -27,9 +28,14 @@ pub async fn call(app: &App) -> Result<Call> {
 
 /// Applies a plan, and returns the operation that it has started.
 pub async fn start(plan: impl Future<Output = Result<Plan>>) -> Result<OperationId> {
-    match plan.await?.apply().await?.content {
+    started(plan.await?.apply().await?)
+}
+
+/// Returns the operation that a request has started.
+pub fn started(reply: Reply) -> Result<OperationId> {
+    match reply.content {
         Content::Operation(id, _) => Ok(id),
-        Content::Json(_) => Err(Error::internal("the plan has started no operation")),
+        Content::Json(_) => Err(Error::internal("the request has started no operation")),
     }
 }
 
@@ -54,4 +60,24 @@ pub async fn set_pitr(
     request: &dto::SetPointInTime,
 ) -> Result<OperationId> {
     start(pitr::set_point_in_time(call(app).await?, cluster.id.to_string(), request.clone())).await
+}
+
+/// Starts the change of the cluster's password.
+pub async fn change_password(app: &App, cluster: &Cluster) -> Result<OperationId> {
+    start(login::rotate_credentials(call_about(app, cluster).await?, cluster.id.to_string())).await
+}
+
+/// Starts the change of the cluster's allow list to these addresses or ranges.
+pub async fn allow_only(app: &App, cluster: &Cluster, cidrs: &[&str]) -> Result<OperationId> {
+    let entry = |cidr: &&str| dto::AllowListEntry { cidr: cidr.to_string(), note: String::new() };
+    let request = dto::SetAllowList { allow_list: cidrs.iter().map(entry).collect(), clear: false };
+    let call = call_about(app, cluster).await?;
+    start(allow_list::set_allow_list(call, cluster.id.to_string(), request)).await
+}
+
+/// Like [`call`], but in the cluster's project.
+async fn call_about(app: &App, cluster: &Cluster) -> Result<Call> {
+    let project =
+        mainstay_store::projects::get(&mut *app.store.read().await?, &cluster.project).await?;
+    Ok(Call { project, ..call(app).await? })
 }
