@@ -5,7 +5,6 @@ use crate::{
     plan::{
         backups::{
             offsite::{self, Offsite},
-            pitr::Span,
             recoverability::{Recoverability, RecoveryState},
         },
         clusters::version_notes,
@@ -70,8 +69,8 @@ pub fn cluster(view: ClusterView, hosts: &[Host]) -> dto::Cluster {
     let (notes, note_messages) = text_list(notes(&view));
     let maintenance_window = maintenance_window(&view);
     let last_maintenance = last_maintenance(&view);
-    let point_in_time =
-        (view.log.config.is_some() || !view.log.spans.is_empty()).then(|| point_in_time(view.log));
+    let point_in_time = (view.log.config.is_some() || !view.log.spans.is_empty())
+        .then(|| pitr::point_in_time(view.log));
     let pending_upgrade = view.cluster.pending_upgrade().map(|pending| dto::PendingUpgrade {
         from: plain_version(&pending.from).into(),
         can_finalize: pending.is_rolled_out,
@@ -322,36 +321,6 @@ fn previous_version(old: PreviousVersion) -> dto::PreviousVersion {
         version: plain_version(&old.release.version).into(),
         data_as_of: old.since,
         kept_until: old.until,
-    }
-}
-
-pub fn gap(span: Span) -> dto::Gap {
-    dto::Gap { from: span.from, to: span.to }
-}
-
-pub fn point_in_time(view: pitr::View) -> dto::PointInTime {
-    let window = view.window();
-    let gaps = view.gaps();
-    let place = |p: pitr::StorageArchiveView| dto::LogStorage {
-        storage: p.storage_name,
-        to: p.to,
-        trouble: p.error,
-    };
-    dto::PointInTime {
-        on: view.config.is_some(),
-        keep_days: view.config.map(|k| k.keep_days),
-        from: window.map(|w| w.from),
-        to: window.map(|w| w.to),
-        gaps: gaps.into_iter().map(gap).collect(),
-        replayed_to: view.replayed_to,
-        storages: view.storages.into_iter().map(place).collect(),
-        waiting: view.pending_reason,
-        trouble: view.error,
-        breaks: view
-            .breaks
-            .into_iter()
-            .map(|b| dto::LogBreak { at: b.at, sentence: b.sentence })
-            .collect(),
     }
 }
 

@@ -392,7 +392,7 @@ async fn submit(
     )?;
     let mut tx = app.store.begin_write().await?;
     clusters::insert_rows(app, &mut tx, &cluster, &nodes, &accounts).await?;
-    schedules::insert_first(app, &mut tx, &cluster, schedules::SetSchedule::default()).await?;
+    schedules::insert_first(app, &mut tx, &cluster, Default::default()).await?;
     store::restores::insert(&mut tx, &row).await?;
     store::secrets::put(
         &mut tx,

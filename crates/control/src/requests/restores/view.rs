@@ -3,7 +3,7 @@
 use crate::{
     plan::backups::suspicious,
     requests::{
-        clusters::view::gap,
+        backups::pitr::gap,
         restores::planning::PlannedRestore,
         text_fields::{stored_text, text_list},
     },

@@ -7,7 +7,7 @@ use mainstay_control::{App, ops::backups::back_up_with_stop::BackUpWithStop, req
 use mainstay_model::{OperationId, Result, backup::BackupKind, cluster::DesiredState};
 use mainstay_operations::Operation;
 use mainstay_testkit::fake_engine::cold::COLD;
-use mainstay_world::{ControlPlane, World, cluster, test_actor};
+use mainstay_world::{ControlPlane, World, cluster, kept_backup, test_actor};
 
 /// The same scenario with an engine that has cold backups.
 #[derive(Clone)]

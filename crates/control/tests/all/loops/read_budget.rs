@@ -20,7 +20,7 @@ use mainstay_model::{
 };
 use mainstay_operations::ExecutionStatus;
 use mainstay_store::{Paging, storages::StorageRow};
-use mainstay_world::{await_end, call, start, test_actor};
+use mainstay_world::{await_end, call, kept_backup, start, test_actor};
 
 async fn second(fixture: &Fixture) -> StorageRow {
     services::storages::resolve(fixture.app(), &fixture.shop.project, "second").await.unwrap()

@@ -18,7 +18,7 @@ use mainstay_model::{
     wal::{ArchiveFailure, PitrConfig, StorageArchiveState, WalArchiveState},
 };
 use mainstay_store as store;
-use mainstay_world::{await_end, test_actor};
+use mainstay_world::{await_end, kept_backup, test_actor};
 
 /// The failed checks of `second`. The storage `local` stays healthy.
 async fn failed_checks(fixture: &Fixture) -> Vec<String> {

@@ -133,7 +133,7 @@ async fn each_time_is_one_backup_of_all_members() {
         schedules::resolve(&s.world.app, &s.group.project, s.schedule.id.as_str()).await.unwrap();
     assert!(shown.waiting.as_ref().unwrap().contains("op_"), "{shown:?}");
     let shown = schedules::view(&s.world.app, &shown).await.unwrap();
-    let became: Vec<_> = shown.last_runs.iter().map(|run| run.backup_status.clone()).collect();
+    let became: Vec<_> = shown.last_runs.iter().map(|run| run.backup_status).collect();
     assert_eq!(became, [None, Some(BackupStatus::Completed.into())]);
 }
 
