@@ -20,44 +20,25 @@ pub mod provider_accounts;
 pub mod remove;
 pub mod shutdown;
 pub mod upgrade;
+mod view;
 
 use crate::{
-    Actor, App,
-    app::agents::{HostNetwork, HostObservation, require_supported},
-    requests::nodes,
+    App,
+    app::agents::HostNetwork,
+    requests::{call::Call, nodes},
     services::{
         clusters::topology::nodes_on,
-        hosts::{self, gateways, providers, system_cluster},
+        hosts::{self, providers, system_cluster},
     },
 };
-use futures::future::join_all;
+use futures::future::try_join_all;
+use mainstay_api_types as dto;
 use mainstay_model::{
-    ActionKind, Error, ErrorCode, Message, OperationId, Result,
-    cluster::Cluster,
-    fleet::{self, Host, HostStatus},
-    gateway::GatewayState,
-    node::Node,
-    provider::Machine,
+    ActionKind, Error, ErrorCode, Message, Result,
+    fleet::{self, Host},
 };
-use mainstay_rpc::verbs::{AgentDescription, DescribeAgent, MeasureNodes, ReplaceGateway};
-use mainstay_store as store;
-use std::{cmp::Ordering, collections::BTreeMap, net::IpAddr, sync::Arc};
-
-/// A host as it looks now.
-#[derive(Debug, Clone)]
-pub struct HostView {
-    pub host: Host,
-    pub status: HostStatus,
-    pub status_reason: Option<Message>,
-    pub seen: HostObservation,
-    pub nodes: Vec<(Cluster, Node)>,
-    /// The rented machine, and the name of its provider.
-    pub machine: Option<(Machine, String)>,
-    /// Whether other machines can reach the endpoints that new clusters get.
-    pub has_network_endpoints: bool,
-    /// `None` if it is unknown.
-    pub gateway: Option<GatewayState>,
-}
+use mainstay_rpc::verbs::ReplaceGateway;
+use std::{net::IpAddr, sync::Arc};
 
 /// Lets the control plane use other hosts; call it before the runner starts. If `address` is given,
 /// it is stored with `listen_address` as the address of the first host.
@@ -105,134 +86,39 @@ pub async fn resolve(app: &App, id_or_name: &str) -> Result<Host> {
     Ok(host)
 }
 
+/// Like [`resolve`], and sets the host as the object for the audit log.
+async fn find(call: &Call, id: &str) -> Result<Host> {
+    let host = resolve(&call.app, id).await?;
+    call.on("host", host.id.as_str(), &host.name);
+    Ok(host)
+}
+
 /// Lists the hosts as of their latest checks.
-pub async fn list(app: &App) -> Result<Vec<HostView>> {
-    join_all(hosts::all(app).await?.into_iter().map(|host| view(app, host)))
-        .await
-        .into_iter()
-        .collect()
+pub async fn list_hosts(call: Call) -> Result<dto::List<dto::Host>> {
+    let all = hosts::all(&call.app).await?;
+    let views = try_join_all(all.into_iter().map(|host| view::last_seen(&call, host))).await?;
+    call.query.page(views, |host| &host.id)
 }
 
-/// Checks the host now, and returns its view.
-pub async fn show(app: &App, host: Host) -> Result<HostView> {
-    if let Some(mut entry) = app.agent.joined_host(&host.id) {
-        // Without a description, the check asks the host for a new one.
-        entry.last_seen.description = None;
-        hosts::check_health(app, &entry).await;
+pub async fn show_host(call: Call, id: String) -> Result<dto::Host> {
+    view::current(&call, find(&call, &id).await?).await
+}
+
+pub async fn change_host(
+    call: Call,
+    id: String,
+    mut request: dto::ChangeHost,
+) -> Result<dto::Host> {
+    let host = find(&call, &id).await?;
+    if let Some(ssh) = request.ssh.take() {
+        add::set_login(&call.app, &host, ssh).await?;
     }
-    view(app, host).await
+    change(&call.app, &host, request).await?;
+    view::current(&call, resolve(&call.app, host.id.as_str()).await?).await
 }
 
-/// Builds the view of a host. A joined host is shown as of its latest health check; the first host
-/// has no such checks, and its agent is asked now.
-async fn view(app: &App, host: Host) -> Result<HostView> {
-    let observation = match app.agent.joined_host(&host.id) {
-        Some(entry) => entry.last_seen,
-        None => match app.agent.call(&MeasureNodes { nodes: vec![], with_traffic: false }).await {
-            Ok(now) => HostObservation {
-                answered_at: Some(app.now()),
-                resources: now.host,
-                description: app.agent.call(&DescribeAgent {}).await.ok(),
-                ..HostObservation::default()
-            },
-            Err(e) => {
-                HostObservation { health_error: Some(e.message), ..HostObservation::default() }
-            }
-        },
-    };
-    let (status, status_reason) = match (&observation.health_error, observation.answered_at) {
-        _ if let Some(replaced) = app.leadership.replaced() => {
-            (HostStatus::Unknown, Some(replaced.describe().into()))
-        }
-        (Some(why), _) => (HostStatus::Unreachable, Some(unreachable_message(&host, why))),
-        (None, None) => (HostStatus::Unknown, Some("not checked yet".into())),
-        (None, Some(_)) => (
-            if host.drained { HostStatus::Drained } else { HostStatus::Ready },
-            observation
-                .tunnel_error
-                .as_ref()
-                .or(observation.endpoint_error.as_ref())
-                .map(Message::from),
-        ),
-    };
-    // Only one reason is shown: the first that is found from here on, unless there is one already.
-    let is_standby = host.standby && host.member.is_some() && app.options.standby_secret.is_some();
-    let lacks_database = is_standby
-        && !store::lease::is_standby_connected(&mut *app.store.read().await?, &host.id).await?;
-    let database_problem = "it cannot take over as a standby until it reaches Mainstay's database; if this lasts, its log says why";
-    let status_reason = status_reason
-        .or(lacks_database.then(|| database_problem.into()))
-        .or_else(|| version_mismatch_warning(&host, observation.description.as_ref()?));
-    let gateway = if observation.health_error.is_none() {
-        gateways::describe(app, &host).await.ok()
-    } else {
-        None
-    };
-    let status_reason = status_reason.or_else(|| gateway.as_ref()?.advice(&host.name));
-    let machine = match providers::machine_of(app, &host.id).await? {
-        Some(machine) => {
-            Some((machine.clone(), providers::resolve(app, machine.provider.as_str()).await?.name))
-        }
-        None => None,
-    };
-    let has_network_endpoints =
-        app.options.endpoint_address.is_some_and(|address| !address.is_loopback());
-    Ok(HostView {
-        nodes: nodes_on(app, &host).await?,
-        host,
-        status,
-        status_reason,
-        seen: observation,
-        machine,
-        has_network_endpoints,
-        gateway,
-    })
-}
-
-fn version_mismatch_warning(host: &Host, description: &AgentDescription) -> Option<Message> {
-    if let Err(refusal) = require_supported(&host.name, description.protocol) {
-        return Some(refusal.into());
-    }
-    match description.protocol.cmp(&mainstay_rpc::PROTOCOL_VERSION) {
-        Ordering::Less => {
-            let upgrade = ActionKind::UpgradeHosts.action().with_args("--help");
-            let why =
-                format!("it runs an older version of Mainstay than the first host; see {upgrade}");
-            Some(Message::new(why, [upgrade]))
-        }
-        Ordering::Greater => Some(
-            "it runs a newer version of Mainstay than the first host; upgrade the first host"
-                .into(),
-        ),
-        Ordering::Equal => None,
-    }
-}
-
-/// Says why the host is unreachable. For a joined host with an address, it adds what to check.
-fn unreachable_message(host: &Host, why: &str) -> Message {
-    let Some(address) = host.address.filter(|_| host.member.is_some()) else { return why.into() };
-    let remove = ActionKind::RemoveGoneHost.target(&host.name);
-    let sentence = format!(
-        "its agent does not answer at {} ({why}); check that the machine and `mainstay agent run` \
-         are running, and that no firewall blocks the port. If the machine is gone for good: {}",
-        std::net::SocketAddr::new(address, fleet::AGENT_PORT),
-        remove.command
-    );
-    Message::new(sentence, [remove])
-}
-
-/// A field that is `None` stays as it is.
-#[derive(Debug, Clone, Default)]
-pub struct HostChange {
-    pub name: Option<String>,
-    /// An empty text removes the region.
-    pub region: Option<String>,
-    pub labels: Option<BTreeMap<String, String>>,
-    pub drained: Option<bool>,
-    pub standby: Option<bool>,
-}
-
-pub async fn change(app: &App, host: &Host, change: HostChange) -> Result<Host> {
+/// Changes everything but the SSH login.
+async fn change(app: &App, host: &Host, change: dto::ChangeHost) -> Result<()> {
     let name = change.name.map(|name| fleet::parse_name("name", &name)).transpose()?;
     if let Some(name) = &name {
         join::require_unused_name(&hosts::all(app).await?, name, Some(&host.id))?;
@@ -279,45 +165,36 @@ pub async fn change(app: &App, host: &Host, change: HostChange) -> Result<Host> 
         host.labels = labels.unwrap_or(host.labels.clone());
         host.drained = change.drained.unwrap_or(host.drained);
     };
-    hosts::change(app, &host.id, apply).await?;
-    resolve(app, host.id.as_str()).await
+    hosts::change(app, &host.id, apply).await
 }
 
 /// Closes the connections that gateways of other versions hold on the host, and leaves one gateway
 /// of the host's version.
-pub async fn replace_gateway(app: &App, host: &Host) -> Result<()> {
+pub async fn replace_gateway(call: Call, id: String) -> Result<dto::Host> {
+    let host = find(&call, &id).await?;
     let key = host.id_unless_first();
-    let replaced = app.agent.on(key.as_ref()).call(&ReplaceGateway {}).await;
+    let replaced = call.app.agent.on(key.as_ref()).call(&ReplaceGateway {}).await;
     replaced
-        .map(drop)
-        .map_err(|e| e.context(format!("the gateway on host {} was not replaced", host.name)))
+        .map_err(|e| e.context(format!("the gateway on host {} was not replaced", host.name)))?;
+    view::current(&call, host).await
 }
 
-/// Gives the host no new nodes, and moves its nodes away. Returns, for each cluster with nodes
-/// there, the operation that moves them or why there is none.
-pub async fn drain(
-    app: &App,
-    by: &Actor,
-    host: &Host,
-) -> Result<Vec<(Cluster, Result<OperationId>)>> {
-    drain_to(app, by, host, None).await
+pub async fn drain_host(call: Call, id: String) -> Result<dto::HostDrain> {
+    drain(&call, &find(&call, &id).await?, None).await
 }
 
-/// Like [`drain`]. `to` names the host that gets the nodes; without it, they are placed as usual.
-async fn drain_to(
-    app: &App,
-    by: &Actor,
-    host: &Host,
-    to: Option<&str>,
-) -> Result<Vec<(Cluster, Result<OperationId>)>> {
-    change(app, host, HostChange { drained: Some(true), ..HostChange::default() }).await?;
+/// Gives the host no new nodes, and moves its nodes away. `to` names the host that gets the nodes;
+/// without it, they are placed as usual.
+async fn drain(call: &Call, host: &Host, to: Option<&str>) -> Result<dto::HostDrain> {
+    let app = &*call.app;
+    change(app, host, dto::ChangeHost { drained: Some(true), ..Default::default() }).await?;
     let mut moves = vec![];
     for cluster_nodes in nodes_on(app, host).await?.chunk_by(|a, b| a.0.id == b.0.id) {
         let cluster = &cluster_nodes[0].0;
         let names = cluster_nodes.iter().map(|(_, node)| node.name.clone()).collect::<Vec<_>>();
         let moved = match cluster.is_system() {
             true => Err(system_cluster::in_use_error()),
-            false => nodes::move_away(app, by, cluster, &names, to).await.map_err(|e| {
+            false => nodes::move_away(app, &call.actor, cluster, &names, to).await.map_err(|e| {
                 if e.code != ErrorCode::WouldLoseData {
                     return e;
                 }
@@ -327,5 +204,5 @@ async fn drain_to(
         };
         moves.push((cluster.clone(), moved));
     }
-    Ok(moves)
+    view::moves(app, moves).await
 }

@@ -3,6 +3,7 @@
 
 pub mod backups;
 pub mod call;
+pub mod catalogue;
 pub mod clusters;
 pub mod hosts;
 pub mod live_objects;

@@ -1,10 +1,10 @@
-//! Adding a host over SSH, and the login of a host.
+//! Adding a host over SSH or on a rented machine, and the login of a host.
 //!
 //! The first host is the one that runs the control plane. It has no `member` identity, and where a
 //! host is an `Option`, `None` means the first host.
 
 use crate::{
-    Actor, App,
+    App,
     ops::{
         hosts::{
             add_host::{self, AddHost},
@@ -13,21 +13,43 @@ use crate::{
         submit::{subject_of, submission},
     },
     plan,
-    services::hosts::{self, providers, ssh},
+    requests::{
+        call::{Call, Plan, Preview, Reply},
+        hosts::{
+            join,
+            machines::{self, SpreadRule},
+        },
+    },
+    services::hosts::{self, ssh},
 };
+use mainstay_api_types as dto;
 use mainstay_drivers::ssh::{MachineInspection, RemoteMachine, SshCredential};
 use mainstay_model::{
-    ActionKind, Error, ErrorCode, HostId, OperationId, ProjectId, Result,
+    ActionKind, Error, ErrorCode, HostId, Result,
     fleet::{self, Host, SshLogin},
 };
-use mainstay_operations::LockMode;
+use mainstay_operations::{LockMode, Operation};
 use std::net::IpAddr;
 
 /// How to sign in to a machine over SSH.
-pub struct Access {
-    pub login: SshLogin,
+struct Access {
+    login: SshLogin,
     /// Used if the machine does not accept Mainstay's own key yet.
-    pub one_time_credential: Option<SshCredential>,
+    one_time_credential: Option<SshCredential>,
+}
+
+impl Access {
+    fn parse(ssh: dto::SshAccess) -> Result<Access> {
+        if ssh.ssh_key.is_some() && ssh.password.is_some() {
+            return Err(Error::invalid("password", "give a key or a password, not both"));
+        }
+        let fingerprint = ssh.fingerprint.filter(|text| !text.trim().is_empty());
+        let password = ssh.password.map(SshCredential::Password);
+        Ok(Access {
+            login: SshLogin::parse(&ssh.login, fingerprint.as_deref())?,
+            one_time_credential: ssh.ssh_key.map(SshCredential::Key).or(password),
+        })
+    }
 }
 
 struct ReachedMachine {
@@ -76,7 +98,8 @@ async fn install_own_key(app: &App, login: &SshLogin, reached: &ReachedMachine) 
 
 /// Saves the SSH login of a joined host, after checking that it leads to that host. Without a
 /// fingerprint, the stored one must match.
-pub async fn set_login(app: &App, host: &Host, mut access: Access) -> Result<()> {
+pub(super) async fn set_login(app: &App, host: &Host, ssh: dto::SshAccess) -> Result<()> {
+    let mut access = Access::parse(ssh)?;
     if host.member.is_none() {
         return Err(Error::conflict(
             ErrorCode::FirstHost,
@@ -91,52 +114,60 @@ pub async fn set_login(app: &App, host: &Host, mut access: Access) -> Result<()>
     hosts::change(app, &host.id, |host| host.ssh = Some(access.login)).await
 }
 
-/// Returns the name as it is stored. Fails if a host or a machine has it.
-pub async fn validate_unused_name(app: &App, name: &str) -> Result<String> {
-    let name = fleet::parse_name("name", name)?;
-    match taken_names(app).await?.contains(&name) {
-        true => Err(Error::conflict(
-            ErrorCode::NameTaken,
-            format!("a host or a machine named {name} already exists; choose another name"),
-        )),
-        false => Ok(name),
+/// Returns the public SSH key with which Mainstay logs in to hosts.
+pub async fn show_ssh_key(call: Call) -> Result<dto::SshKey> {
+    Ok(dto::SshKey { public_key: ssh::public_key(&call.app).await?.line })
+}
+
+/// Adds a host: either an existing machine that `ssh` reaches, or a new one that is rented for it.
+pub async fn add_host(call: Call, mut request: dto::AddHost) -> Result<Plan> {
+    match (request.ssh.take(), request.machine.take()) {
+        (Some(ssh), None) => plan_existing_machine(call, request, ssh).await,
+        (None, Some(order)) if request.address.is_none() && request.region.is_none() => {
+            plan_rented_machine(call, request, order).await
+        }
+        _ => {
+            Err(Error::invalid("ssh", "give either ssh or machine; address and region go with ssh"))
+        }
     }
 }
 
-/// The names of all hosts and rented machines, which share one namespace.
-pub(crate) async fn taken_names(app: &App) -> Result<Vec<String>> {
-    let hosts = hosts::all(app).await?.into_iter().map(|host| host.name.to_ascii_lowercase());
-    Ok(hosts
-        .chain(providers::machines(app).await?.into_iter().map(|machine| machine.name))
-        .collect())
+async fn plan_rented_machine(
+    call: Call,
+    request: dto::AddHost,
+    mut order: dto::MachineOrder,
+) -> Result<Plan> {
+    order.no_etcd |= request.no_etcd;
+    let order = machines::order(&call, order)?;
+    let mut rental =
+        machines::plan(&call.app, &order, 1, Some(&request.name), &SpreadRule::FromAll).await?;
+    let labels = fleet::normalize_labels(request.labels)?;
+    let state = add_host::State { labels, ..rental.hosts.remove(0) };
+    let preview = Preview::of::<AddHost>(rental.sentence)
+        .also(format!("it will join as host {}", state.name))
+        .without(&AddHost.skipped_steps(&state))
+        .warn(rental.warnings);
+    Ok(Plan::new(preview, async move { start(&call, &state).await }))
 }
 
-#[derive(Default)]
-pub struct NewHost {
-    pub name: String,
-    pub address: Option<IpAddr>,
-    pub region: Option<String>,
-    pub labels: std::collections::BTreeMap<String, String>,
-    /// Whether etcd is not to be installed on the host.
-    pub no_etcd: bool,
-}
-
-pub struct PlannedHost {
-    pub state: add_host::State,
-    pub summary: Vec<String>,
-    pub warnings: Vec<String>,
-    reached: ReachedMachine,
-    /// The address that the first host gets, as it has none.
-    first_address: Option<IpAddr>,
-}
-
-/// Signs in and checks the machine, and changes nothing there.
-pub async fn plan(app: &App, new_host: NewHost, access: Access) -> Result<PlannedHost> {
-    let name = validate_unused_name(app, &new_host.name).await?;
-    let labels = fleet::normalize_labels(new_host.labels)?;
-    let region = new_host.region.as_deref().map(super::join::parse_region).transpose()?.flatten();
+/// Signs in and checks the machine. The effect installs Mainstay's SSH key there, and removes it
+/// again if the operation cannot be started.
+async fn plan_existing_machine(
+    call: Call,
+    request: dto::AddHost,
+    ssh: dto::SshAccess,
+) -> Result<Plan> {
+    let app = &*call.app;
+    let invalid_address =
+        |_| Error::invalid("address", "the address must be an IP address, such as 192.0.2.7");
+    let address: Option<IpAddr> =
+        request.address.map(|text| text.trim().parse().map_err(invalid_address)).transpose()?;
+    let access = Access::parse(ssh)?;
+    let name = join::validate_unused_name(app, &request.name).await?;
+    let labels = fleet::normalize_labels(request.labels)?;
+    let region = request.region.as_deref().map(join::parse_region).transpose()?.flatten();
     let given_address =
-        new_host.address.map(|address| fleet::check_reachable("address", address)).transpose()?;
+        address.map(|address| fleet::check_reachable("address", address)).transpose()?;
     let reached = connect_and_inspect(app, &access).await?;
     let known_hosts = hosts::all(app).await?;
     // The two ends of the SSH connection: this machine's and the new one's.
@@ -162,51 +193,45 @@ pub async fn plan(app: &App, new_host: NewHost, access: Access) -> Result<Planne
         first_host_address.unwrap_or(local_address),
         remote_address,
     ));
-    let installs_etcd = installs_etcd(app, new_host.no_etcd);
+    let installs_etcd = join::installs_etcd(app, request.no_etcd);
     if installs_etcd {
         add_host::check_etcd(app, &*reached.remote).await?;
     }
-    let mut summary = vec![format!(
-        "Mainstay will be installed on {} as a service, and will join as host {name}",
-        access.login
-    )];
-    summary.extend(
-        (!reached.has_own_key).then(|| "Mainstay's SSH key will be added there; the key or password that you gave is not stored".into()),
-    );
-    summary.extend(
-        first_host_address
-            .is_none()
-            .then(|| format!("other hosts will reach the first host at {local_address}")),
-    );
-    let warnings = reached
-        .inspection
-        .host
-        .iter()
-        .map(|_| "the machine was a host before, here or in another installation".into())
-        .collect();
+    let login = access.login;
     let state = add_host::State {
         host: HostId::new(),
         name,
         region,
         labels,
         machine: None,
-        ssh: Some(access.login),
+        ssh: Some(login.clone()),
         address,
         installs_etcd,
         adds_key: !reached.has_own_key,
     };
-    Ok(PlannedHost {
-        state,
-        summary,
-        warnings,
-        reached,
-        first_address: first_host_address.is_none().then_some(local_address),
-    })
-}
-
-/// Whether a new host gets etcd: not if the user has refused it, or if an external etcd is used.
-pub(crate) fn installs_etcd(app: &App, is_refused: bool) -> bool {
-    !is_refused && app.options.external_etcd.is_none()
+    let new_first_address = first_host_address.is_none().then_some(local_address);
+    let summary = format!(
+        "Mainstay will be installed on {login} as a service, and will join as host {}",
+        state.name
+    );
+    let key_note =
+        "Mainstay's SSH key will be added there; the key or password that you gave is not stored";
+    let address_note =
+        new_first_address.map(|first| format!("other hosts will reach the first host at {first}"));
+    let reuse_warning = "the machine was a host before, here or in another installation";
+    let preview = Preview::of::<AddHost>(summary)
+        .also_all(state.adds_key.then_some(key_note))
+        .also_all(address_note)
+        .without(&AddHost.skipped_steps(&state))
+        .warn(reached.inspection.host.is_some().then_some(reuse_warning));
+    Ok(Plan::new(preview, async move {
+        install_own_key(&call.app, &login, &reached).await?;
+        let started = set_address_and_start(&call, &state, new_first_address).await;
+        if started.is_err() {
+            add_host::take_key_back(&call.app, &state).await?;
+        }
+        started
+    }))
 }
 
 /// Fails if the machine is a host already, if another host has its address, or if it has nodes from
@@ -243,31 +268,13 @@ fn require_unused_machine(
     if inspection.has_nodes { Err(Error::conflict(ErrorCode::HasNodes, why)) } else { Ok(()) }
 }
 
-/// Installs Mainstay's SSH key on the machine, and starts the operation that adds it. If that
-/// cannot be started, a key that was added for it is removed again.
-pub async fn add(
-    app: &App,
-    by: &Actor,
-    project: &ProjectId,
-    PlannedHost { state, reached, first_address, .. }: PlannedHost,
-) -> Result<OperationId> {
-    if let Some(login) = &state.ssh {
-        install_own_key(app, login, &reached).await?;
-    }
-    let submitted = set_address_and_submit(app, by, project, &state, first_address).await;
-    if submitted.is_err() {
-        add_host::take_key_back(app, &state).await?;
-    }
-    submitted
-}
-
-async fn set_address_and_submit(
-    app: &App,
-    by: &Actor,
-    project: &ProjectId,
+/// `first_address` is the address that the first host gets, as it has none.
+async fn set_address_and_start(
+    call: &Call,
     state: &add_host::State,
     first_address: Option<IpAddr>,
-) -> Result<OperationId> {
+) -> Result<Reply> {
+    let app = &*call.app;
     if let Some(address) = first_address {
         hosts::change(app, &hosts::first(app).await?.id, |first| {
             _ = first.address.get_or_insert(address)
@@ -275,17 +282,14 @@ async fn set_address_and_submit(
         .await?;
         app.signals.host_address_set.notify_one();
     }
-    submit(app, by, project, state).await
+    start(call, state).await
 }
 
-pub async fn submit(
-    app: &App,
-    by: &Actor,
-    project: &ProjectId,
-    state: &add_host::State,
-) -> Result<OperationId> {
-    let subject = subject_of(project, "", &format!("host {}", state.name));
-    app.runner
-        .submit(submission::<AddHost>(state, Some(subject), LockMode::Exclusive, &by.name)?)
-        .await
+async fn start(call: &Call, state: &add_host::State) -> Result<Reply> {
+    let subject = subject_of(&call.project.id, "", &format!("host {}", state.name));
+    let addition =
+        submission::<AddHost>(state, Some(subject), LockMode::Exclusive, &call.actor.name)?;
+    let operation = call.app.runner.submit(addition).await?;
+    call.on("host", state.host.as_str(), &state.name);
+    Ok(Reply::creating(operation, "host", state.host.as_str()))
 }

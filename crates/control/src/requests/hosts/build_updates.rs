@@ -2,20 +2,31 @@
 
 use crate::{
     Actor, App,
-    ops::{
-        hosts::update_engines::{self, UpdateEngines},
-        submit::{subject_of, submission},
-    },
+    ops::hosts::update_engines::{self, UpdateEngines},
     plan,
+    requests::{
+        call::{Call, Plan, Preview},
+        hosts::builds::submit,
+    },
     services::hosts::builds,
 };
-use mainstay_model::{OperationId, ProjectId, Result, build, build_search::BuildSearch};
-use mainstay_operations::LockMode;
+use mainstay_api_types as dto;
+use mainstay_model::{OperationId, ProjectId, Result, build};
 use mainstay_rpc::verbs::SearchBuilds;
 
-/// The IDs of the builds to start from. `engine` is a name with an optional version; without it,
+pub async fn update_engines(call: Call, request: dto::UpdateEngines) -> Result<Plan> {
+    let engine = request.engine.as_deref();
+    let state = plan(&call.app, engine).await?;
+    call.on("build", &state.builds.join(" "), engine.unwrap_or("all"));
+    let preview = call.preview(preview(&call.app, &state.builds)).await?;
+    Ok(Plan::start(preview, async move {
+        submit::<UpdateEngines>(&call.app, &call.actor, &call.project.id, &state).await
+    }))
+}
+
+/// Chooses the builds to start from. `engine` is a name with an optional version; without it,
 /// all engines are meant.
-pub async fn plan(app: &App, engine: Option<&str>) -> Result<Vec<String>> {
+async fn plan(app: &App, engine: Option<&str>) -> Result<update_engines::State> {
     let known = match engine {
         Some(spec) => builds::settle_spec(app, spec).await?,
         None => builds::list_known(app).await?,
@@ -23,12 +34,25 @@ pub async fn plan(app: &App, engine: Option<&str>) -> Result<Vec<String>> {
     let clusters = app.live_clusters().await?;
     let in_use: Vec<&str> =
         clusters.iter().flat_map(|cluster| build::build_ids(&cluster.version)).collect();
-    plan::hosts::build_updates::ids_to_search(&known, &in_use, engine)
+    let builds = plan::hosts::build_updates::ids_to_search(&known, &in_use, engine)?;
+    Ok(update_engines::State { builds, searches: vec![], removed: vec![] })
 }
 
 /// What the search would find. Only the channel's index is read, and no package.
-pub async fn preview(app: &App, ids: Vec<String>) -> Result<Vec<BuildSearch>> {
-    app.agent.call(&SearchBuilds { ids, checks_packages: false }).await
+async fn preview(app: &App, ids: &[String]) -> Result<Preview> {
+    let summary = "the sources will be searched for newer builds; no cluster will be changed";
+    let no_builds = "no build of Mainstay is installed, so there is nothing to update; the distribution updates its packages";
+    let mut preview =
+        Preview::of::<UpdateEngines>(summary).also_all(ids.is_empty().then_some(no_builds));
+    let verb = SearchBuilds { ids: ids.to_vec(), checks_packages: false };
+    for search in app.agent.call(&verb).await? {
+        preview = if search.is_failed() {
+            preview.warn([search.describe()])
+        } else {
+            preview.also(search.describe())
+        };
+    }
+    Ok(preview)
 }
 
 /// Submits the search for newer builds of `engine`, or of all builds that are installed or in use.
@@ -40,17 +64,5 @@ pub async fn search(
     project: &ProjectId,
     engine: Option<&str>,
 ) -> Result<OperationId> {
-    let state = update_engines::State {
-        builds: plan(app, engine).await?,
-        searches: vec![],
-        removed: vec![],
-    };
-    app.runner
-        .submit(submission::<UpdateEngines>(
-            &state,
-            Some(subject_of(project, "", "engines")),
-            LockMode::None,
-            &by.name,
-        )?)
-        .await
+    submit::<UpdateEngines>(app, by, project, &plan(app, engine).await?).await
 }

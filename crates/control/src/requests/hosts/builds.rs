@@ -9,12 +9,17 @@ use crate::{
         },
         submit::{subject_of, submission},
     },
-    requests,
+    requests::{
+        self,
+        call::{Call, Plan, Preview, Reply},
+    },
     services::hosts::{self, builds, engines, stored_builds},
 };
 use futures::future::join_all;
+use mainstay_api_types as dto;
 use mainstay_model::{
     Action, ActionKind, Error, ErrorCode, HostId, Message, OperationId, ProjectId, Result,
+    amount::approximate_size,
     build::{self, EngineBuild},
     error::sanitize,
     fleet::Host,
@@ -24,6 +29,8 @@ use mainstay_rpc::verbs::{ImportUpload, ListBuilds, ListMissingBuilds, StoreUplo
 
 /// How many users of a build an error names.
 const MAX_NAMED_USERS: usize = 3;
+/// A verification lists at most this many changed files for each host.
+const MAX_DETAILS: usize = 100;
 
 /// A build, and the hosts that have installed it.
 pub struct BuildPlacement {
@@ -75,17 +82,30 @@ pub async fn list(app: &App) -> Result<Vec<BuildPlacement>> {
     Ok(known.into_iter().map(place).collect())
 }
 
+pub async fn list_engine_builds(call: Call) -> Result<dto::List<dto::BuildOnHosts>> {
+    let view = |BuildPlacement { build, hosts, unknown, stored_in }| {
+        let hosts = hosts.into_iter().map(|host| host.name).collect();
+        let unknown = unknown.into_iter().map(|(host, _)| host.name).collect();
+        dto::BuildOnHosts { stored_in, ..dto::BuildOnHosts::new(build, hosts, unknown) }
+    };
+    let all = list(&call.app).await?;
+    call.query.page(all.into_iter().map(view).collect(), |build| &build.id)
+}
+
 /// Finds the one build that `spec` means, among those that take space on a host: they are installed
-/// somewhere, or the first host has their files.
-pub async fn resolve(app: &App, spec: &str) -> Result<BuildPlacement> {
-    let mut all = list(app).await?;
+/// somewhere, or the first host has their files. It becomes the object for the audit log.
+async fn find(call: &Call, spec: &str) -> Result<BuildPlacement> {
+    let mut all = list(&call.app).await?;
     all.retain(|placed| {
         !placed.hosts.is_empty() || placed.build.download_bytes == 0 && !placed.build.unresolved
     });
     let builds: Vec<EngineBuild> = all.iter().map(|placed| placed.build.clone()).collect();
     let found = build::matching_builds(spec, &builds);
     match (found.len(), all.into_iter().find(|placed| found.contains(&placed.build))) {
-        (1, Some(placed)) => Ok(placed),
+        (1, Some(placed)) => {
+            call.on("build", &placed.build.id, &placed.build.spec());
+            Ok(placed)
+        }
         (0, _) => Err(Error::not_found("installed build", spec)
             .with_hint("`mainstay engine list --available` shows the builds; packages of the machine are not among them")),
         _ => {
@@ -97,6 +117,50 @@ pub async fn resolve(app: &App, spec: &str) -> Result<BuildPlacement> {
     }
 }
 
+pub async fn install_engine(call: Call, request: dto::InstallEngines) -> Result<Plan> {
+    let planned = plan_install(&call.app, &request.engines, &request.hosts).await?;
+    record_builds(&call, &planned.builds);
+    let hosts: String = planned.hosts.iter().map(|(_, name)| format!(" and on {name}")).collect();
+    let has_unresolved = planned.builds.iter().any(|build| build.unresolved);
+    let summary = format!("these builds will be installed on the first host{hosts}");
+    let preview = Preview::of::<InstallEngine>(summary)
+        .also_all(planned.builds.iter().map(describe))
+        .without(if has_unresolved { &[] } else { &["resolve"] })
+        .without(if hosts.is_empty() { &["copy"] } else { &[] });
+    let warnings: Vec<String> = planned.builds.iter().filter_map(EngineBuild::warning).collect();
+    let effect = async move { install(&call.app, &call.actor, &call.project.id, planned).await };
+    Ok(Plan::start(preview, effect).warn(warnings))
+}
+
+/// Sets these builds as the object for the audit log.
+fn record_builds(call: &Call, builds: &[EngineBuild]) {
+    let specs = builds.iter().map(EngineBuild::spec).collect::<Vec<_>>().join(" ");
+    call.on("build", &specs, &specs);
+}
+
+fn describe(build: &EngineBuild) -> String {
+    let size = match build.installed {
+        true => {
+            "installed already; its files are checked, and repaired if they were changed".into()
+        }
+        false => format!(
+            "{} to download, {} on disk",
+            approximate_size(build.download_bytes),
+            approximate_size(build.disk_bytes)
+        ),
+    };
+    let license = if build.license.is_empty() {
+        String::new()
+    } else {
+        format!(", license {}", build.license)
+    };
+    let origin = match build.source.as_ref().filter(|_| build.unresolved) {
+        Some(source) => format!("the newest packages of {source}"),
+        None => format!("build {}", build.id),
+    };
+    format!("{} ({origin}{license}): {size}", build.label())
+}
+
 /// The builds to install, and where.
 pub struct Install {
     /// In the order in which they need each other.
@@ -106,7 +170,7 @@ pub struct Install {
 }
 
 /// Chooses the builds that `specs` name, for the first host and the named hosts. Fails if one of
-/// these hosts is unreachable or too old.
+/// these hosts is unreachable.
 pub async fn plan_install(app: &App, specs: &[String], host_names: &[String]) -> Result<Install> {
     if specs.is_empty() {
         return Err(Error::invalid(
@@ -186,7 +250,7 @@ pub async fn install(
     submit::<InstallEngine>(app, by, project, &state).await
 }
 
-async fn submit<O: Operation>(
+pub(super) async fn submit<O: Operation>(
     app: &App,
     by: &Actor,
     project: &ProjectId,
@@ -202,26 +266,45 @@ async fn submit<O: Operation>(
         .await
 }
 
-/// For each host that has the build or may have it: the differences, or why they are unknown.
-pub async fn verify(
-    app: &App,
-    placed: &BuildPlacement,
-) -> Vec<(Host, Result<Vec<String>, String>)> {
-    let verb = VerifyBuild { id: placed.build.id.clone() };
-    let check = |host: &Host| {
-        let host = host.clone();
-        let verb = &verb;
-        async move {
-            let found = app.agent.on(host.id_unless_first().as_ref()).call(verb).await;
-            (host, found.map_err(|e| e.message))
-        }
-    };
-    let unknown = placed.unknown.iter().map(|(host, why)| (host.clone(), Err(why.clone())));
-    join_all(placed.hosts.iter().map(check)).await.into_iter().chain(unknown).collect()
+/// Checks on each host whether the build's files have changed since they were installed.
+pub async fn verify_engine(call: Call, id: String) -> Result<Reply> {
+    let BuildPlacement { build, hosts, unknown, .. } = find(&call, &id).await?;
+    if hosts.is_empty() && unknown.is_empty() {
+        let sentence = format!(
+            "{} is not installed, or its directory was moved; run `mainstay engine install {}`",
+            build.label(),
+            build.spec()
+        );
+        return Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence));
+    }
+    let verb = VerifyBuild { id: build.id.clone() };
+    let keys: Vec<_> = hosts.iter().map(Host::id_unless_first).collect();
+    let replies =
+        join_all(keys.iter().map(|key| call.app.agent.on(key.as_ref()).call(&verb))).await;
+    let results = replies.into_iter().map(|reply| reply.map_err(|e| e.message));
+    let not_asked = unknown.into_iter().map(|(host, why)| (host, Err(why)));
+    let mut items = vec![];
+    let mut is_intact = true;
+    for (host, result) in hosts.into_iter().zip(results).chain(not_asked) {
+        let (state, mut details) = match result {
+            Ok(differences) if differences.is_empty() => (dto::BuildState::Intact, differences),
+            Ok(differences) => (dto::BuildState::Changed, differences),
+            Err(reason) => (dto::BuildState::Unknown, vec![reason]),
+        };
+        details.truncate(MAX_DETAILS);
+        is_intact &= state == dto::BuildState::Intact;
+        items.push(dto::BuildCheck {
+            build: build.spec(),
+            host: host.name,
+            state: state.into(),
+            details,
+        });
+    }
+    Reply::checked(is_intact, dto::BuildChecks { items })
 }
 
 /// Fails while a cluster, the undo of an upgrade, a planned upgrade or a backup needs the build.
-pub async fn require_unused(app: &App, build: &EngineBuild) -> Result<()> {
+async fn require_unused(app: &App, build: &EngineBuild) -> Result<()> {
     let users = builds::describe_dependents(app, &build.id).await?;
     if users.is_empty() {
         return Ok(());
@@ -239,34 +322,36 @@ pub async fn require_unused(app: &App, build: &EngineBuild) -> Result<()> {
     Err(Error::conflict(ErrorCode::BuildInUse, sentence).with_hint(hint))
 }
 
-pub async fn remove(
-    app: &App,
-    by: &Actor,
-    project: &ProjectId,
-    placed: BuildPlacement,
-) -> Result<OperationId> {
-    require_unused(app, &placed.build).await?;
-    let hosts = placed
-        .hosts
-        .into_iter()
-        .filter_map(|host| Some((host.id_unless_first()?, host.name)))
-        .collect();
-    submit::<RemoveEngine>(
-        app,
-        by,
-        project,
-        &remove_engine::State { build: placed.build.id, hosts },
-    )
-    .await
+pub async fn remove_engine(call: Call, id: String) -> Result<Plan> {
+    let BuildPlacement { build, hosts, unknown, .. } = find(&call, &id).await?;
+    require_unused(&call.app, &build).await?;
+    let preview = Preview::of::<RemoveEngine>(format!(
+        "{} (build {}) will be removed, which frees {} on each host",
+        build.label(),
+        build.id,
+        approximate_size(build.disk_bytes)
+    ));
+    let warnings = unknown.into_iter().map(|(host, reason)| {
+        format!("host {} will keep the build if it has it: {reason}", host.name)
+    });
+    let hosts = hosts.into_iter().filter_map(|host| Some((host.id_unless_first()?, host.name)));
+    let state = remove_engine::State { build: build.id, hosts: hosts.collect() };
+    let effect = async move {
+        submit::<RemoveEngine>(&call.app, &call.actor, &call.project.id, &state).await
+    };
+    Ok(Plan::start(preview, effect).warn(warnings))
 }
 
 /// Stores a part of an uploaded file of builds on the first host.
-pub async fn store_upload(app: &App, upload: &str, offset: u64, data: Vec<u8>) -> Result<()> {
-    app.agent.call(&StoreUpload { upload: upload.into(), offset, data }).await.map(drop)
+pub async fn upload_engine(call: Call, upload: String, part: dto::DumpPart) -> Result<()> {
+    let verb = StoreUpload { upload, offset: part.offset, data: part.data };
+    call.app.agent.call(&verb).await.map(drop)
 }
 
 /// Imports a complete upload, and returns its builds, which can then be installed without a
 /// download.
-pub async fn import_upload(app: &App, upload: &str) -> Result<Vec<EngineBuild>> {
-    app.agent.call(&ImportUpload { upload: upload.into() }).await
+pub async fn import_engine(call: Call, upload: String) -> Result<dto::ImportedBuilds> {
+    let items = call.app.agent.call(&ImportUpload { upload }).await?;
+    record_builds(&call, &items);
+    Ok(dto::ImportedBuilds { items })
 }

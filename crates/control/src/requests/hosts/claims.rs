@@ -8,7 +8,7 @@
 use crate::{
     App, app,
     plan::hosts::claims::{Start, claim_above, decide},
-    requests::{people::tokens, restores::reconcile::RECOVERED_AT},
+    requests::{call::Call, people::tokens, restores::reconcile::RECOVERED_AT},
     services::{
         backups::{histories::FirstBackup, own_history},
         hosts::{
@@ -20,12 +20,12 @@ use crate::{
         people::projects,
     },
 };
+use mainstay_api_types as dto;
 use mainstay_drivers::claims::StorageClaims;
 use mainstay_model::{
     Error, ErrorCode, Result, Time,
     alert::{AlertCondition, AlertKind},
     claim::ReplacementCause,
-    fleet::Host,
 };
 use mainstay_store as store;
 use std::{net::IpAddr, sync::Arc, time::Duration};
@@ -152,7 +152,10 @@ pub async fn record_replacement(app: &App, replaced: &ReplacementCause) -> Resul
 }
 
 /// Makes a claim above all others, and restarts Mainstay. `confirm` is the name of the first host.
-pub async fn take_over(app: &App, first: &Host, confirm: Option<&str>) -> Result<()> {
+pub async fn take_over(call: Call, request: dto::Confirm) -> Result<()> {
+    let app = &*call.app;
+    let first = hosts::first(app).await?;
+    call.on("host", first.id.as_str(), &first.name);
     let already_leads = || {
         Error::conflict(
             ErrorCode::FirstHost,
@@ -160,7 +163,7 @@ pub async fn take_over(app: &App, first: &Host, confirm: Option<&str>) -> Result
         )
     };
     let replaced = app.leadership.replaced().ok_or_else(already_leads)?;
-    app::require_confirmation(confirm, &first.name)?;
+    app::require_confirmation(request.confirm.as_deref(), &first.name)?;
     let (_, record) = load(app).await?;
     let mut highest = claims::find_highest(app, NEW_CLAIM_TIMEOUT)
         .await?

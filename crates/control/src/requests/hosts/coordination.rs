@@ -2,8 +2,10 @@
 
 use crate::{
     App,
+    requests::call::Call,
     services::{hosts, nodes::leaders},
 };
+use mainstay_api_types as dto;
 use mainstay_drivers::install::{Distribution, DistroPackages};
 use mainstay_model::{
     ActionKind, Error, ErrorCode, Message, Result,
@@ -121,18 +123,38 @@ pub async fn show(app: &App) -> Result<CoordinationView> {
     })
 }
 
+pub async fn show_coordination(call: Call) -> Result<dto::Coordination> {
+    let view = show(&call.app).await?;
+    let member = |(host, answers)| dto::EtcdMember { host, answers };
+    Ok(dto::Coordination {
+        available: view.is_available,
+        sentence: view.sentence.text,
+        actions: view.sentence.actions,
+        members: view.members.into_iter().map(member).collect(),
+        lease_seconds: view.lease_ms as f64 / 1000.0,
+    })
+}
+
 /// Has etcd rebuilt in the background. Databases go on meanwhile.
-pub async fn rebuild(app: &App) -> Result<()> {
+pub async fn rebuild_coordination(call: Call) -> Result<dto::Coordination> {
+    call.on("coordination", "etcd", "etcd");
+    let app = &*call.app;
     if !leaders::load_state(app).await?.coordination.has_etcd() {
         return Err(Error::conflict(ErrorCode::NoEtcd, show(app).await?.sentence));
     }
     require_all_hosts(app)?;
-    leaders::change(app, |stored| stored.is_rebuilding = true).await
+    leaders::change(app, |stored| stored.is_rebuilding = true).await?;
+    show_coordination(call).await
 }
 
 /// Sets the lease. All hosts must change to it together, so etcd is rebuilt.
-pub async fn set_lease(app: &App, seconds: f64) -> Result<()> {
-    let lease_ms = (seconds * 1000.0).round() as u64;
+pub async fn change_coordination(
+    call: Call,
+    request: dto::ChangeCoordination,
+) -> Result<dto::Coordination> {
+    call.on("coordination", "etcd", "etcd");
+    let app = &*call.app;
+    let lease_ms = (request.lease_seconds * 1000.0).round() as u64;
     if !(DEFAULT_LEASE_MS..=MAX_LEASE_MS).contains(&lease_ms) {
         return Err(Error::invalid(
             "lease_seconds",
@@ -140,15 +162,15 @@ pub async fn set_lease(app: &App, seconds: f64) -> Result<()> {
         ));
     }
     let stored = leaders::load_state(app).await?;
-    if stored.next_lease_ms.unwrap_or(stored.coordination.lease_ms()) == lease_ms {
-        return Ok(());
+    if stored.next_lease_ms.unwrap_or(stored.coordination.lease_ms()) != lease_ms {
+        require_all_hosts(app)?;
+        let set = |stored: &mut leaders::StoredFailover| {
+            stored.next_lease_ms = Some(lease_ms);
+            stored.is_rebuilding |= stored.coordination.has_etcd();
+        };
+        leaders::change(app, set).await?;
     }
-    require_all_hosts(app)?;
-    let set = |stored: &mut leaders::StoredFailover| {
-        stored.next_lease_ms = Some(lease_ms);
-        stored.is_rebuilding |= stored.coordination.has_etcd();
-    };
-    leaders::change(app, set).await
+    show_coordination(call).await
 }
 
 /// Fails if one of the joined hosts cannot be called.

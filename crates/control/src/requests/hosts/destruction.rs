@@ -8,14 +8,17 @@ use crate::{
         nodes::remove_node::RemoveNode,
     },
     plan::hosts::destruction::{describe_kept_machine, obstacle},
-    requests::hosts::{machines::require_destroyable, remove},
-    services::hosts::{
-        self,
-        duties::{Votes, remaining_duties},
-        providers,
+    requests::hosts::machines::require_destroyable,
+    services::{
+        hosts::{
+            self,
+            duties::{Votes, remaining_duties},
+            providers,
+        },
+        nodes::leaders,
     },
 };
-use mainstay_model::{Error, ErrorCode, NodeId, Result, cluster::Cluster, node::Node};
+use mainstay_model::{Error, ErrorCode, NodeId, Result, cluster::Cluster, fleet::Host, node::Node};
 
 /// Plans which rented machines are destroyed when the cluster is deleted, and which have to stay.
 pub async fn plan_with_cluster(app: &App, by: &Actor, cluster: &Cluster) -> Result<Machines> {
@@ -42,7 +45,7 @@ pub async fn plan_with_node(app: &App, by: &Actor, node: &Node) -> Result<(Machi
             format!("{} is not on a machine that Mainstay rents", node.name),
         ));
     };
-    let warnings = remove::failover_loss_warning(app, host).await?.into_iter().collect();
+    let warnings = failover_loss_warning(app, host).await?.into_iter().collect();
     Ok((machines, warnings))
 }
 
@@ -84,4 +87,14 @@ pub fn summary(machines: &Machines) -> Vec<String> {
         )
     });
     lines.collect()
+}
+
+/// A warning if failover between hosts would end without this host.
+pub(super) async fn failover_loss_warning(app: &App, host: &Host) -> Result<Option<String>> {
+    // The first host is not among the joined ones, so their number is that of the hosts that stay.
+    let is_needed = leaders::load_state(app).await?.coordination.etcd.contains(&host.id)
+        && app.agent.joined_hosts().len() < 3;
+    Ok(is_needed.then(|| {
+        "fewer than three hosts are left, so that no cluster fails over between hosts".into()
+    }))
 }

@@ -2,7 +2,8 @@
 
 use crate::{
     App, app,
-    plan::monitoring::disk_alerts::ProjectOnDisk,
+    plan::monitoring::disk_alerts::{ProjectOnDisk, used_percent},
+    requests::{call::Call, hosts::disks},
     services::{
         self,
         clusters::{
@@ -12,6 +13,7 @@ use crate::{
         restores::replaced_data,
     },
 };
+use mainstay_api_types as dto;
 use mainstay_drivers::disk_limits::CleanupLevel;
 use mainstay_model::{
     Error, ErrorCode, HostId, Result, cluster::Cluster, disk::DiskUseKind, node::Node,
@@ -23,23 +25,42 @@ const MEASURE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Fewer bytes are not worth cancelling a query or deleting a replication slot.
 const MIN_BYTES_WORTH_FREEING: u64 = 16 << 20;
 
-/// The space that one node takes for one purpose.
-pub struct DiskUse {
-    pub cluster: String,
-    pub node: String,
-    pub kind: DiskUseKind,
-    pub bytes: u64,
-    /// The command that frees the space, if there is one.
-    pub command: Option<String>,
+/// Lists the disks that hold clusters or storages of the project.
+pub async fn list_disks(call: Call) -> Result<dto::List<dto::Disk>> {
+    let mut items = vec![];
+    for usage in disks::list(&call.app).await? {
+        let is_own = |tenant: &ProjectOnDisk| tenant.project == call.project.id;
+        let Some(tenant) = usage.tenants.into_iter().find(is_own) else { continue };
+        let disk = usage.disk;
+        let uses = on_disk(&call.app, &disk, &tenant).await?;
+        items.push(dto::Disk {
+            path: disk.path.display().to_string(),
+            total_bytes: disk.total_bytes,
+            free_bytes: disk.free_bytes,
+            used_percent: used_percent(&disk),
+            days_to_full: usage.days_to_full,
+            reserve_bytes: disk.reserve_bytes,
+            clusters: tenant.clusters.into_iter().map(|(_, name)| name).collect(),
+            storages: tenant.storages,
+            uses,
+        });
+    }
+    call.query.page(items, |disk| &disk.path)
+}
+
+/// Releases the disk space that Mainstay reserves for the case that a disk is full.
+pub async fn release_reserve(call: Call) -> Result<dto::ReleasedReserve> {
+    call.on("disk", "reserve", "reserve");
+    Ok(dto::ReleasedReserve { bytes: disks::release_reserve(&call.app, None).await? })
 }
 
 /// Returns the space that the project's clusters use on this disk, largest first, or `None` if its
 /// host does not answer.
-pub async fn on_disk(
+async fn on_disk(
     app: &App,
     disk: &DiskStatus,
     tenant: &ProjectOnDisk,
-) -> Result<Option<Vec<DiskUse>>> {
+) -> Result<Option<Vec<dto::DiskUse>>> {
     let cache = cached_clusters(app).await?;
     let mut nodes: Vec<(&Topology, &Node)> = vec![];
     for (id, _) in &tenant.clusters {
@@ -57,7 +78,7 @@ pub async fn on_disk(
 
 /// Asks the agent what these nodes keep on disk, and adds the command that frees each item, largest
 /// first. All data of a fenced node counts as replaced data. All `nodes` must be on one host.
-async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<DiskUse>> {
+async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<dto::DiskUse>> {
     let Some((_, first)) = nodes.first() else { return Ok(vec![]) };
     let ids = nodes.iter().map(|(_, node)| node.id.clone()).collect();
     let verb = MeasureDiskUse { nodes: ids, with_data: true };
@@ -65,10 +86,10 @@ async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<DiskUse>
     let mut disk_uses = vec![];
     for &(topology, node) in nodes {
         let cluster = topology.cluster.name.as_str();
-        let row = |kind, bytes, command| DiskUse {
+        let row = |kind: DiskUseKind, bytes, command| dto::DiskUse {
             cluster: cluster.into(),
             node: node.name.clone(),
-            kind,
+            kind: kind.into(),
             bytes,
             command,
         };
@@ -128,17 +149,18 @@ fn delete_slot_command(app: &App, cluster: &Cluster) -> Option<String> {
 }
 
 /// Deletes the engine's log (WAL or binary log) that nothing needs, on the hosts that are
-/// reachable. With `with_replaced_data`, which needs a confirmation, it also deletes the data that
+/// reachable. With `replaced_data`, which needs a confirmation, it also deletes the data that
 /// is kept for an undo. Returns how many bytes that has freed.
-pub async fn free(
-    app: &App,
-    cluster: &Cluster,
-    with_replaced_data: bool,
-    confirm: Option<&str>,
-) -> Result<u64> {
-    require_managed(cluster)?;
-    if with_replaced_data {
-        app::require_confirmation(confirm, cluster.name.as_str())?;
+pub async fn free_disk_space(
+    call: Call,
+    id: String,
+    request: dto::FreeDiskSpace,
+) -> Result<dto::FreedDiskSpace> {
+    let app = &*call.app;
+    let cluster = call.cluster(&id).await?;
+    require_managed(&cluster)?;
+    if request.replaced_data {
+        app::require_confirmation(request.confirm.as_deref(), cluster.name.as_str())?;
     }
     let topology = topology::load(app, &cluster.id).await?;
     let hosts: BTreeSet<Option<HostId>> =
@@ -159,8 +181,8 @@ pub async fn free(
                 .failures,
         );
     }
-    if with_replaced_data {
-        for replaced in replaced_data::of_cluster(app, cluster).await? {
+    if request.replaced_data {
+        for replaced in replaced_data::of_cluster(app, &cluster).await? {
             if !replaced.delete(app).await? {
                 let sentence = format!(
                     "an operation is running on cluster {}; try again when it has ended",
@@ -177,7 +199,7 @@ pub async fn free(
             "{} were freed, but a log stays",
             mainstay_model::amount::approximate_size(freed)
         ))),
-        None => Ok(freed),
+        None => Ok(dto::FreedDiskSpace { bytes: freed }),
     }
 }
 

@@ -17,7 +17,7 @@ use crate::{
     services::clusters::topology::cached_clusters,
 };
 use mainstay_drivers::storage::StorageLocation;
-use mainstay_model::{ProjectId, Result};
+use mainstay_model::Result;
 use mainstay_rpc::verbs::{self, AllocateReserve, DiskStatus, ReleaseReserve};
 use mainstay_store::{self as store, storages::StorageRow};
 use std::{
@@ -99,16 +99,6 @@ fn local_directory(row: &StorageRow) -> Option<PathBuf> {
         StorageLocation::Local { path } | StorageLocation::Reflink { path } => Some(path),
         _ => None,
     }
-}
-
-/// The disks that hold clusters or storages of the project.
-pub async fn of_project(app: &App, project: &ProjectId) -> Result<Vec<(DiskUsage, ProjectOnDisk)>> {
-    let own = |mut usage: DiskUsage| {
-        let at = usage.tenants.iter().position(|t| &t.project == project)?;
-        let tenant = usage.tenants.swap_remove(at);
-        Some((usage, tenant))
-    };
-    Ok(list(app).await?.into_iter().filter_map(own).collect())
 }
 
 /// Reserves disk space, if there is plenty and none is reserved yet.

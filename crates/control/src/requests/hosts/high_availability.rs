@@ -8,16 +8,55 @@ pub mod turn_on;
 
 use crate::{
     App,
+    plan::hosts::high_availability::NodeFacts,
+    requests::call::{Call, Reply},
     services::hosts::{
         self,
         system_cluster::{self, Phase, SystemCluster},
     },
 };
-use mainstay_model::{ActionKind, Error, ErrorCode, Result};
+use mainstay_api_types as dto;
+use mainstay_model::{ActionKind, Error, ErrorCode, Result, node::NodeRole};
 use mainstay_store as store;
 
+pub async fn show_high_availability(call: Call) -> Result<dto::HighAvailability> {
+    let view = status::show(&call.app).await?;
+    let host_view = |node: &NodeFacts| {
+        let host = node.host.clone()?;
+        let role = if node.is_primary { NodeRole::Primary } else { NodeRole::Replica };
+        Some(dto::HighAvailabilityHost {
+            leads: host == view.leader,
+            host,
+            role: role.into(),
+            problem: node.problem().map(Into::into),
+        })
+    };
+    let hosts = view.nodes.iter().filter_map(host_view).collect();
+    Ok(dto::HighAvailability {
+        state: view.state.into(),
+        ready: view.is_ready,
+        sentence: view.sentence.text,
+        actions: view.sentence.actions,
+        failure: view.failure,
+        moves_to: view.moves_to,
+        hosts,
+    })
+}
+
+pub async fn change_high_availability(
+    call: Call,
+    request: dto::ChangeHighAvailability,
+) -> Result<Reply> {
+    call.on("control_plane", "high_availability", "high availability");
+    let warnings = match request.enabled {
+        true => turn_on::run(&call.app, &call.actor).await?,
+        false => turn_off(&call.app).await.map(|()| vec![])?,
+    };
+    Ok(Reply::data(show_high_availability(call).await?)?.warn(warnings))
+}
+
 /// Has the database moved back to a file, on the host that had it unless that was removed.
-pub async fn turn_off(app: &App) -> Result<()> {
+async fn turn_off(app: &App) -> Result<()> {
     let Some(record) = system_cluster::load(app).await? else {
         return turn_on::require_database_in_file(app);
     };

@@ -1,20 +1,23 @@
-//! Lets a machine join as a host with a token.
+//! Lets a machine join as a host with a token, and checks the names of new hosts.
 //!
 //! The first host is the one that runs the control plane. It has no `member` identity, and where a
 //! host is an `Option`, `None` means the first host.
 
 use crate::{
-    Actor, App,
+    App,
     app::agents,
+    requests::call::Call,
     services::{
         hosts::{
             self,
-            host_tokens::{self, Invitation, StoredHostToken, hash, load_unexpired, save_all},
+            host_tokens::{self, StoredHostToken, hash, load_unexpired, save_all},
+            providers,
         },
         nodes::leaders,
         people::{credentials, projects},
     },
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
     ActionKind, Error, ErrorCode, HostId, Result, Time,
     audit::AuditEntry,
@@ -22,25 +25,49 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::peers::{JoinInstallation, JoinedHost};
 use mainstay_store as store;
-use std::{collections::BTreeMap, net::IpAddr};
+use std::net::IpAddr;
 
-/// Issues a token with which one machine can join. The host gets this region and these labels.
-pub async fn invite(
-    app: &App,
-    by: &Actor,
-    region: Option<&str>,
-    labels: BTreeMap<String, String>,
-) -> Result<Invitation> {
-    let creator = credentials::creator(&mut *app.store.read().await?, by).await?;
-    host_tokens::issue(
-        app,
-        &by.name,
-        creator,
-        region.map(self::parse_region).transpose()?.flatten(),
-        fleet::normalize_labels(labels)?,
-        None,
-    )
-    .await
+/// Issues a token with which one machine can join.
+pub async fn create_host_token(
+    call: Call,
+    request: dto::CreateHostToken,
+) -> Result<dto::HostToken> {
+    call.on("host", "token", "token");
+    let app = &*call.app;
+    let creator = credentials::creator(&mut *app.store.read().await?, &call.actor).await?;
+    let region = request.region.as_deref().map(parse_region).transpose()?.flatten();
+    let labels = fleet::normalize_labels(request.labels)?;
+    let invitation =
+        host_tokens::issue(app, &call.actor.name, creator, region, labels, None).await?;
+    let token = invitation.token.reveal();
+    let server = invitation.address.to_string();
+    let command = format!("mainstay agent join --server {server} --token {token}");
+    Ok(dto::HostToken { token, server, command, expires_at: invitation.until })
+}
+
+/// Returns the name as it is stored. Fails if a host or a machine has it.
+pub(super) async fn validate_unused_name(app: &App, name: &str) -> Result<String> {
+    let name = fleet::parse_name("name", name)?;
+    match taken_names(app).await?.contains(&name) {
+        true => Err(Error::conflict(
+            ErrorCode::NameTaken,
+            format!("a host or a machine named {name} already exists; choose another name"),
+        )),
+        false => Ok(name),
+    }
+}
+
+/// The names of all hosts and rented machines, which share one namespace.
+pub(super) async fn taken_names(app: &App) -> Result<Vec<String>> {
+    let hosts = hosts::all(app).await?.into_iter().map(|host| host.name.to_ascii_lowercase());
+    Ok(hosts
+        .chain(providers::machines(app).await?.into_iter().map(|machine| machine.name))
+        .collect())
+}
+
+/// Whether a new host gets etcd: not if the user has refused it, or if an external etcd is used.
+pub(super) fn installs_etcd(app: &App, is_refused: bool) -> bool {
+    !is_refused && app.options.external_etcd.is_none()
 }
 
 /// Parses a region. A blank text means no region.

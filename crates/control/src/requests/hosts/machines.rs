@@ -1,7 +1,7 @@
 //! Machines at providers: order, list and destroy them.
 
 use crate::{
-    Actor, App, app,
+    App, app,
     ops::{
         hosts::{
             add_host,
@@ -14,7 +14,11 @@ use crate::{
         self,
         hosts::{destruction::obstacle, spread},
     },
-    requests::{self, call::Call, hosts::add},
+    requests::{
+        call::{Call, Plan, Preview, Reply},
+        hosts::{join, provider_accounts},
+        text_fields::optional_text,
+    },
     services::{
         clusters::topology::nodes_on,
         hosts::{self, duties::storage_duties_at, firewalls, providers},
@@ -25,7 +29,7 @@ use mainstay_api_types as dto;
 use mainstay_drivers::provider::{FoundMachine, SpreadStrategy};
 use mainstay_model::{
     Action, ActionKind, Error, ErrorCode, ErrorKind, HostId, MachineId, Message, NodeId,
-    OperationId, ProjectId, Result,
+    OperationId, Result,
     error::sanitize,
     fleet::{self, Host},
     provider::{Machine, MachinePlan, MachineStatus, Price, ProviderAccount},
@@ -79,18 +83,17 @@ pub async fn plan(
     check_limit(&account, &providers::machines(app).await?, machines)?;
     hosts::all(app).await?.iter().try_for_each(require_public_address)?;
     let provider = providers::open(app, &account.id).await?;
-    let (region, plans) =
-        requests::hosts::provider_accounts::plans(app, &account.id, &order.region).await?;
+    let (region, plans) = provider_accounts::plans(app, &account.id, &order.region).await?;
     let plan = choose_plan(plans, order).map_err(|e| {
         e.with_hint(format!("see `mainstay provider plans {} --region {region}`", account.name))
     })?;
     provider.image(&region, &plan.architecture).await?;
     let names = match name {
-        Some(name) => vec![add::validate_unused_name(app, name).await?],
+        Some(name) => vec![join::validate_unused_name(app, name).await?],
         None => plan::hosts::machines::unused_names(
             &account.name,
             &region,
-            &add::taken_names(app).await?,
+            &join::taken_names(app).await?,
             machines,
         ),
     };
@@ -149,7 +152,7 @@ fn host_to_add(app: &App, order: &dto::MachineOrder, machine: Machine) -> add_ho
         host: machine.host.clone(),
         name: machine.name.clone(),
         region: fleet::parse_name("region", &machine.region).ok(),
-        installs_etcd: add::installs_etcd(app, order.no_etcd),
+        installs_etcd: join::installs_etcd(app, order.no_etcd),
         machine: Some(machine),
         ..Default::default()
     }
@@ -232,22 +235,14 @@ fn choose_plan(plans: Vec<MachinePlan>, order: &dto::MachineOrder) -> Result<Mac
     Ok(plan)
 }
 
-/// A machine that Mainstay has a row of, that the provider lists, or both.
-pub struct MachineView {
-    pub row: Option<Machine>,
-    pub found: Option<FoundMachine>,
-    pub provider: String,
-    pub host: Option<Host>,
-    pub status: MachineStatus,
-    pub reason: Option<Message>,
-}
-
-/// Lists the machines of these accounts, by comparing Mainstay's rows with what the providers list
-/// now. Also returns the errors of the providers that could not be asked.
-pub async fn list(
-    app: &App,
-    accounts: &[ProviderAccount],
-) -> Result<(Vec<MachineView>, Vec<Error>)> {
+/// Lists the machines by comparing Mainstay's rows with what the providers list now. The answer
+/// warns of the providers that could not be asked.
+pub async fn list_machines(call: Call) -> Result<Reply> {
+    let app = &*call.app;
+    let accounts = match call.query.get("provider") {
+        Some(id) => vec![provider_accounts::find(&call, id).await?],
+        None => providers::all(app).await?,
+    };
     let ask = |id| async move { providers::open(app, id).await?.list_machines(None).await };
     let answers = join_all(accounts.iter().map(|account| ask(&account.id))).await;
     let rows = providers::machines(app).await?;
@@ -268,36 +263,53 @@ pub async fn list(
                 Err(e) => (MachineStatus::Unknown, Some(e.into())),
                 Ok(_) => machine_status(row, found, has_nodes, is_adding),
             };
-            let row = Some(row.clone());
-            let found = found.cloned();
-            let host = host.cloned();
-            views.push(MachineView {
-                row,
-                found,
+            let (status_reason, status_reason_actions, status_reason_times) = optional_text(reason);
+            let address = found.map_or(row.address, |found| found.address);
+            views.push(dto::Machine {
+                id: row.id.to_string(),
+                name: row.name.clone(),
                 provider: account.name.clone(),
-                host,
-                status,
-                reason,
+                region: row.region.clone(),
+                plan: row.plan.name.clone(),
+                price: row.plan.price.clone(),
+                status: status.into(),
+                status_reason,
+                status_reason_actions,
+                status_reason_times,
+                remote_id: row.remote_id.clone(),
+                address: address.map(|address| address.to_string()),
+                host: host.map(|host| host.name.clone()),
             });
         }
-        // Machines that the provider lists, and of which Mainstay has no row.
-        for found in listed.iter().filter(|found| {
-            !rows.iter().any(|row| row.matches(found.machine.as_ref(), &found.remote_id))
-        }) {
-            let reason = Some("Mainstay has no record of it, and never destroys it; delete it at the provider if it is not needed".into());
-            let found = Some(found.clone());
-            let provider = account.name.clone();
-            views.push(MachineView {
-                row: None,
-                found,
-                provider,
-                host: None,
-                status: MachineStatus::Foreign,
-                reason,
-            });
+        for found in listed {
+            if !rows.iter().any(|row| row.matches(found.machine.as_ref(), &found.remote_id)) {
+                views.push(foreign_machine(account, found.clone()));
+            }
         }
     }
-    Ok((views, answers.into_iter().filter_map(Result::err).collect()))
+    let failures = answers.iter().filter_map(|answer| answer.as_ref().err());
+    let warnings = failures.map(|e| format!("the list may be incomplete: {e}"));
+    Ok(Reply::data(call.query.page(views, |machine| &machine.id)?)?.warn(warnings))
+}
+
+/// Shows a machine that the provider lists, and of which Mainstay has no row.
+fn foreign_machine(account: &ProviderAccount, found: FoundMachine) -> dto::Machine {
+    let reason = "Mainstay has no record of it, and never destroys it; delete it at the provider if it is not needed";
+    dto::Machine {
+        id: found.remote_id.clone(),
+        name: found.name,
+        provider: account.name.clone(),
+        region: found.region,
+        plan: found.plan,
+        price: None,
+        status: MachineStatus::Foreign.into(),
+        status_reason: Some(reason.into()),
+        status_reason_actions: vec![],
+        status_reason_times: vec![],
+        remote_id: Some(found.remote_id),
+        address: found.address.map(|address| address.to_string()),
+        host: None,
+    }
 }
 
 /// Returns an active operation that adds a host.
@@ -349,7 +361,7 @@ fn machine_status(
     }
 }
 
-pub async fn resolve(app: &App, id_or_name: &str) -> Result<Machine> {
+async fn resolve(app: &App, id_or_name: &str) -> Result<Machine> {
     let is_meant = |machine: &Machine| {
         machine.id.as_str() == id_or_name || machine.name.eq_ignore_ascii_case(id_or_name)
     };
@@ -386,8 +398,11 @@ pub async fn require_destroyable(app: &App, machine: &Machine) -> Result<()> {
     Err(Error::conflict(ErrorCode::MachineInUse, sentence))
 }
 
-/// Checks the destruction of a machine that is no host.
-pub async fn plan_destroy(app: &App, machine: &Machine) -> Result<()> {
+/// Destroys a machine that is no host.
+pub async fn destroy_machine(call: Call, id: String, request: dto::Confirm) -> Result<Plan> {
+    let app = &*call.app;
+    let machine = resolve(app, &id).await?;
+    call.on("machine", machine.id.as_str(), &machine.name);
     if let Some(Host { name, .. }) =
         hosts::all(app).await?.iter().find(|host| host.id == machine.host)
     {
@@ -403,22 +418,25 @@ pub async fn plan_destroy(app: &App, machine: &Machine) -> Result<()> {
             Error::conflict(ErrorCode::OperationInProgress, why).with_operation(adding.as_str())
         );
     }
-    require_destroyable(app, machine).await
+    require_destroyable(app, &machine).await?;
+    let preview = Preview::of::<DestroyMachine>(format!(
+        "machine {} and its disk will be destroyed, which saves {}",
+        machine.name,
+        machine.format_cost()
+    ));
+    Ok(Plan::start(preview, async move {
+        app::require_confirmation(request.confirm.as_deref(), &machine.name)?;
+        destroy(&call, &machine).await
+    }))
 }
 
-pub async fn destroy(
-    app: &App,
-    by: &Actor,
-    project: &ProjectId,
-    machine: &Machine,
-    confirm: Option<&str>,
-) -> Result<OperationId> {
-    app::require_confirmation(confirm, &machine.name)?;
+/// Starts the destruction, without any check.
+pub async fn destroy(call: &Call, machine: &Machine) -> Result<OperationId> {
     let state = destroy_machine::State { machine: machine.id.clone() };
-    let subject = subject_of(project, "", machine.id.as_str());
-    app.runner
-        .submit(submission::<DestroyMachine>(&state, Some(subject), LockMode::Exclusive, &by.name)?)
-        .await
+    let subject = subject_of(&call.project.id, "", machine.id.as_str());
+    let destruction =
+        submission::<DestroyMachine>(&state, Some(subject), LockMode::Exclusive, &call.actor.name)?;
+    call.app.runner.submit(destruction).await
 }
 
 /// A sentence for each rented machine that has no node once these are gone.

@@ -3,8 +3,10 @@
 use crate::{
     App, app,
     plan::hosts::machines::ARCH,
+    requests::call::{Call, Reply},
     services::hosts::providers::{self, INSTALLATION_LABEL_KEY},
 };
+use mainstay_api_types as dto;
 use mainstay_drivers::provider::Provider;
 use mainstay_model::{
     ActionKind, Error, ErrorCode, ProviderId, Result, Secret,
@@ -20,64 +22,83 @@ const MAX_MACHINES: u32 = 1000;
 /// have many pages.
 const PLAN_CACHE_SECONDS: f64 = 60.0;
 
-/// A field that is `None` stays as it is, or gets the default.
-#[derive(Default)]
-pub struct ProviderSettings {
-    pub token: Option<Secret>,
-    pub access_key: Option<String>,
-    pub secret_key: Option<Secret>,
-    /// Empty is the newest Debian.
-    pub image: Option<String>,
-    pub ssh_keys: Option<Vec<String>>,
-    pub max_machines: Option<u32>,
+/// Finds an account by ID or name, and sets it as the object for the audit log.
+pub(super) async fn find(call: &Call, id: &str) -> Result<ProviderAccount> {
+    let account = providers::resolve(&call.app, id).await?;
+    call.on("provider", account.id.as_str(), &account.name);
+    Ok(account)
 }
 
-impl ProviderSettings {
-    /// The changed account, and the new secret if there is one.
-    fn apply(self, account: ProviderAccount) -> Result<(ProviderAccount, Option<Secret>)> {
-        let access_key = self.access_key.map(|key| key.trim().to_string()).or(account.access_key);
-        let secret = match (&access_key, self.token, self.secret_key) {
-            (Some(_), Some(_), _) => {
-                return Err(Error::invalid(
-                    "token",
-                    "an access key goes with a secret key, and not with a token",
-                ));
-            }
-            (None, _, Some(_)) => {
-                return Err(Error::invalid(
-                    "access_key",
-                    "a secret key needs the ID of its access key",
-                ));
-            }
-            (_, token, secret_key) => token
-                .or(secret_key)
-                .map(|secret| Secret::new(secret.reveal().trim().trim_start_matches("Bearer "))),
-        };
-        if secret.as_ref().is_some_and(|secret| {
-            secret.reveal().is_empty() || !secret.reveal().bytes().all(|b| b.is_ascii_graphic())
-        }) {
+async fn view(app: &App, account: ProviderAccount) -> Result<dto::Provider> {
+    let machines = providers::machines(app).await?;
+    let machine_count = machines.iter().filter(|machine| machine.provider == account.id).count();
+    Ok(dto::Provider {
+        id: account.id.to_string(),
+        name: account.name,
+        kind: account.kind,
+        experimental: true,
+        endpoint: account.endpoint,
+        access_key: account.access_key,
+        image: account.image,
+        ssh_public_keys: account.ssh_keys,
+        machine_count: machine_count as u32,
+        max_machines: account.max_machines,
+        created_at: account.created_at,
+    })
+}
+
+pub async fn list_providers(call: Call) -> Result<dto::List<dto::Provider>> {
+    let mut items = vec![];
+    for account in providers::all(&call.app).await? {
+        items.push(view(&call.app, account).await?);
+    }
+    call.query.page(items, |provider| &provider.id)
+}
+
+/// Returns the changed account, and the new secret if there is one.
+fn apply(
+    request: dto::ChangeProvider,
+    account: ProviderAccount,
+) -> Result<(ProviderAccount, Option<Secret>)> {
+    let access_key = request.access_key.map(|key| key.trim().to_string()).or(account.access_key);
+    let secret = match (&access_key, request.token, request.secret_key) {
+        (Some(_), Some(_), _) => {
             return Err(Error::invalid(
                 "token",
-                "a token or secret key is one word; copy it again",
+                "an access key goes with a secret key, and not with a token",
             ));
         }
-        let max_machines = self.max_machines.unwrap_or(account.max_machines);
-        if max_machines > MAX_MACHINES {
+        (None, _, Some(_)) => {
             return Err(Error::invalid(
-                "max_machines",
-                format!("the limit of machines must be 0 to {MAX_MACHINES}"),
+                "access_key",
+                "a secret key needs the ID of its access key",
             ));
         }
-        let image = self
-            .image
-            .map(|image| image.trim().to_string())
-            .or(account.image)
-            .filter(|image| !image.is_empty());
-        let ssh_keys = self.ssh_keys.map_or(Ok(account.ssh_keys), |keys| {
-            keys.iter().map(|key| parse_public_key(key)).collect()
-        })?;
-        Ok((ProviderAccount { access_key, image, ssh_keys, max_machines, ..account }, secret))
+        (_, token, secret_key) => token
+            .or(secret_key)
+            .map(|secret| Secret::new(secret.reveal().trim().trim_start_matches("Bearer "))),
+    };
+    if secret.as_ref().is_some_and(|secret| {
+        secret.reveal().is_empty() || !secret.reveal().bytes().all(|b| b.is_ascii_graphic())
+    }) {
+        return Err(Error::invalid("token", "a token or secret key is one word; copy it again"));
     }
+    let max_machines = request.max_machines.unwrap_or(account.max_machines);
+    if max_machines > MAX_MACHINES {
+        return Err(Error::invalid(
+            "max_machines",
+            format!("the limit of machines must be 0 to {MAX_MACHINES}"),
+        ));
+    }
+    let image = request
+        .image
+        .map(|image| image.trim().to_string())
+        .or(account.image)
+        .filter(|image| !image.is_empty());
+    let ssh_keys = request.ssh_public_keys.map_or(Ok(account.ssh_keys), |keys| {
+        keys.iter().map(|key| parse_public_key(key)).collect()
+    })?;
+    Ok((ProviderAccount { access_key, image, ssh_keys, max_machines, ..account }, secret))
 }
 
 fn parse_public_key(line: &str) -> Result<String> {
@@ -93,30 +114,28 @@ fn parse_public_key(line: &str) -> Result<String> {
 }
 
 /// Adds an account at a provider. It is saved only if its credentials can list the regions.
-pub async fn add(
-    app: &App,
-    name: &str,
-    kind: &str,
-    endpoint: Option<&str>,
-    settings: ProviderSettings,
-) -> Result<ProviderAccount> {
-    let id = ProviderId::new();
-    let name = fleet::parse_name("name", name)?;
-    let kind = kind.trim().to_ascii_lowercase();
-    let endpoint = endpoint.map(|url| url.trim().trim_end_matches('/').to_string());
-    let (access_key, image, ssh_keys) = Default::default();
+pub async fn add_provider(call: Call, request: dto::AddProvider) -> Result<Reply> {
+    let app = &*call.app;
     let new = ProviderAccount {
-        id,
-        name,
-        kind,
-        endpoint,
-        access_key,
-        image,
-        ssh_keys,
+        id: ProviderId::new(),
+        name: fleet::parse_name("name", &request.name)?,
+        kind: request.kind.trim().to_ascii_lowercase(),
+        endpoint: request.endpoint.map(|url| url.trim().trim_end_matches('/').to_string()),
+        access_key: None,
+        image: None,
+        ssh_keys: vec![],
         max_machines: DEFAULT_MAX_MACHINES,
         created_at: app.now(),
     };
-    let (account, secret) = settings.apply(new)?;
+    let settings = dto::ChangeProvider {
+        token: request.token,
+        access_key: request.access_key,
+        secret_key: request.secret_key,
+        image: request.image,
+        ssh_public_keys: Some(request.ssh_public_keys),
+        max_machines: request.max_machines,
+    };
+    let (account, secret) = apply(settings, new)?;
     let secret = secret.ok_or_else(|| {
         Error::invalid("token", "a provider needs a token, or an access key and its secret key")
     })?;
@@ -125,7 +144,10 @@ pub async fn add(
         .regions()
         .await
         .map_err(|e| e.with_hint("nothing was saved"))?;
-    save(app, account, &secret).await
+    let account = save(app, account, &secret).await?;
+    call.on("provider", account.id.as_str(), &account.name);
+    let warning = "providers are experimental: they were tested against their published API descriptions, and not with real accounts";
+    Ok(Reply::data(view(app, account).await?)?.warn([warning]))
 }
 
 /// Saves the account and its secret. The first account also creates the label that marks the
@@ -141,16 +163,18 @@ async fn save(app: &App, account: ProviderAccount, secret: &Secret) -> Result<Pr
 
 /// Changes an account. New credentials must see the firewall that the old ones have created, or
 /// they are of another account and the machines would seem to be gone.
-pub async fn change(
-    app: &App,
-    old: ProviderAccount,
-    settings: ProviderSettings,
-) -> Result<ProviderAccount> {
+pub async fn change_provider(
+    call: Call,
+    id: String,
+    request: dto::ChangeProvider,
+) -> Result<dto::Provider> {
+    let app = &*call.app;
+    let old = find(&call, &id).await?;
     let old_key = old.access_key.clone();
     let stored_secret =
         store::providers::secret(&mut *app.store.read().await?, app.store.sealer(), &old.id)
             .await?;
-    let (account, secret) = settings.apply(old)?;
+    let (account, secret) = apply(request, old)?;
     let has_new_credentials = secret.is_some() || account.access_key != old_key;
     let secret = secret.unwrap_or(stored_secret);
     if has_new_credentials {
@@ -169,17 +193,18 @@ pub async fn change(
     }
     let saved = save(app, account, &secret).await?;
     app.firewalls.lock().await.retain(|(provider, _), _| *provider != saved.id);
-    Ok(saved)
+    view(app, saved).await
 }
 
-/// Removes the account. If it has machines, `keeps_machines` is required and all must be set up;
-/// Mainstay then forgets them. Returns a warning for each machine that is left behind.
-pub async fn remove(
-    app: &App,
-    account: &ProviderAccount,
-    keeps_machines: bool,
-    confirm: Option<&str>,
-) -> Result<Vec<String>> {
+/// Removes the account. If it has machines, `keep_machines` is required and all must be set up;
+/// Mainstay then forgets them. The answer has a warning for each machine that is left behind.
+pub async fn remove_provider(
+    call: Call,
+    id: String,
+    request: dto::RemoveProvider,
+) -> Result<Reply> {
+    let app = &*call.app;
+    let account = find(&call, &id).await?;
     let mut tx = app.store.begin_write().await?;
     let machines: Vec<_> = store::machines::all(&mut tx)
         .await?
@@ -187,7 +212,7 @@ pub async fn remove(
         .filter(|machine| machine.provider == account.id)
         .collect();
     if !machines.is_empty()
-        && (!keeps_machines || machines.iter().any(|machine| !machine.is_set_up))
+        && (!request.keep_machines || machines.iter().any(|machine| !machine.is_set_up))
     {
         let list = ActionKind::ShowMachines.target(&account.name);
         let why = format!(
@@ -198,18 +223,34 @@ pub async fn remove(
         );
         return Err(Error::conflict(ErrorCode::ProviderInUse, why).with_action(list));
     }
-    app::require_confirmation(confirm, &account.name)?;
+    app::require_confirmation(request.confirm.as_deref(), &account.name)?;
     for machine in &machines {
         store::machines::delete(&mut tx, &machine.id).await?;
     }
     store::providers::delete(&mut tx, &account.id).await?;
     store::commit(tx).await?;
-    Ok(machines
-        .iter()
-        .map(|machine| {
-            format!("machine {} keeps running, and costs {}", machine.name, machine.format_cost())
-        })
-        .collect())
+    let warnings = machines.iter().map(|machine| {
+        format!("machine {} keeps running, and costs {}", machine.name, machine.format_cost())
+    });
+    Ok(Reply::data(())?.warn(warnings))
+}
+
+pub async fn list_provider_regions(
+    call: Call,
+    id: String,
+) -> Result<dto::List<dto::ProviderRegion>> {
+    let account = find(&call, &id).await?;
+    let provider = providers::open(&call.app, &account.id).await?;
+    let mut regions = provider.regions().await?;
+    regions.sort_by(|a, b| a.name.cmp(&b.name));
+    call.query.page(regions, |region| &region.name)
+}
+
+pub async fn list_machine_plans(call: Call, id: String) -> Result<dto::List<MachinePlan>> {
+    let account = find(&call, &id).await?;
+    let region = call.query.get("region").unwrap_or_default();
+    let (_, plans) = plans(&call.app, &account.id, region).await?;
+    call.query.page(plans, |plan| &plan.name)
 }
 
 /// The region as the provider writes it, and its plans, the cheapest first.
@@ -257,9 +298,22 @@ async fn fetch_plans(provider: &dyn Provider, region: &str) -> Result<(String, V
     Ok((region.clone(), plans))
 }
 
+pub async fn check_provider(call: Call, id: String) -> Result<Reply> {
+    let account = find(&call, &id).await?;
+    let view = |(name, result): (&str, Result<String>)| dto::ProviderCall {
+        name: name.into(),
+        ok: result.is_ok(),
+        sentence: result.unwrap_or_else(|e| e.message),
+    };
+    let results = try_calls(&call.app, &account).await?;
+    let calls: Vec<_> = results.into_iter().map(view).collect();
+    let ok = calls.iter().all(|tried| tried.ok);
+    Reply::checked(ok, dto::ProviderCheck { ok, calls })
+}
+
 /// Tests the account with each call to the provider that changes nothing. Returns the name and the
 /// result of each. Calls that need a region use the first one, and are left out if there is none.
-pub async fn check(
+async fn try_calls(
     app: &App,
     account: &ProviderAccount,
 ) -> Result<Vec<(&'static str, Result<String>)>> {

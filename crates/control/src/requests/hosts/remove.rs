@@ -3,37 +3,109 @@
 //! The first host is the one that runs the control plane. It has no `member` identity, and where a
 //! host is an `Option`, `None` means the first host.
 
-use super::{HostView, drain_to, show};
+use super::{destruction::failover_loss_warning, drain, find, machines, resolve, view};
 use crate::{
-    Actor, App, app,
-    requests::nodes,
+    App, app,
+    requests::{
+        call::{Call, Plan, Preview, Reply},
+        nodes,
+        operation_view::operation,
+        text_fields::text_list,
+    },
     services::{
-        hosts::{forget_host::forget, placement, ssh},
-        nodes::leaders,
+        clusters::topology::nodes_on,
+        hosts::{forget_host::forget, placement, providers, ssh},
     },
 };
+use mainstay_api_types as dto;
 use mainstay_model::{
-    ActionKind, Error, ErrorCode, Message, OperationId, Result,
+    ActionKind, Error, ErrorCode, Message, Result,
     cluster::{Cluster, DesiredState},
     fleet::Host,
     node::Node,
+    provider::Machine,
     remedy,
 };
 
+/// Removes a host. With `destroy`, its rented machine is destroyed too. Otherwise the answer warns
+/// that the machine still costs money.
+pub async fn remove_host(call: Call, id: String, request: dto::RemoveHost) -> Result<Plan> {
+    let app = &*call.app;
+    let host = find(&call, &id).await?;
+    let lost = plan_remove(app, &host, request.gone).await?;
+    let machine = providers::machine_of(app, &host.id).await?;
+    let cost_warning = machine.as_ref().filter(|_| !request.destroy).map(cost_warning);
+    let destroyed = machine.filter(|_| request.destroy);
+    match &destroyed {
+        Some(machine) => machines::require_destroyable(app, machine).await?,
+        None if request.destroy => {
+            let why = format!("host {} is not on a machine that Mainstay rents", host.name);
+            return Err(Error::invalid("destroy", why));
+        }
+        None => {}
+    }
+    let preview = call.preview(preview_removal(app, &host, destroyed.as_ref(), lost)).await?;
+    let effect = async move {
+        let app = &*call.app;
+        let mut removed = remove(app, &host, request.gone, request.confirm.as_deref()).await?;
+        if let Some(machine) = destroyed {
+            let destruction = machines::destroy(&call, &machine).await?;
+            removed.operation = Some(operation(app.runner.get(&destruction).await?));
+            removed.ssh_key_left = None;
+        }
+        Ok(removed)
+    };
+    Ok(Plan::new(preview, effect).warn(cost_warning))
+}
+
+async fn preview_removal(
+    app: &App,
+    host: &Host,
+    destroyed: Option<&Machine>,
+    lost: Vec<Message>,
+) -> Result<Preview> {
+    let key_note = host.ssh.as_ref().map(|login| {
+        format!("Mainstay's SSH key will be removed from the authorized_keys of {login}")
+    });
+    let machine_note = destroyed.map(|machine| {
+        format!("its machine and its disk will be destroyed, which saves {}", machine.format_cost())
+    });
+    let standby_warning = "it is a standby: backups that it stored in its own directories as the \
+                           first host are destroyed too";
+    let failover_warning = failover_loss_warning(app, host).await?;
+    Ok(Preview::new(removal_sentence(host))
+        .also_all(key_note)
+        .also_all(machine_note)
+        .warn(lost)
+        .warn((destroyed.is_some() && host.standby).then_some(standby_warning))
+        .warn(failover_warning))
+}
+
+fn removal_sentence(host: &Host) -> String {
+    format!("host {} will be removed, and its certificate will no longer be accepted", host.name)
+}
+
+fn cost_warning(machine: &Machine) -> Message {
+    let destroy = ActionKind::DestroyMachine.target(&machine.name);
+    let warning = format!("its machine costs {} until you run {destroy}", machine.format_cost());
+    Message::new(warning, [destroy])
+}
+
 /// Says what removing the host means for each of its nodes. A host with nodes can be removed only
 /// if it does not answer and the user has declared it lost for good (`is_gone`).
-pub async fn plan_remove(app: &App, host: &Host, is_gone: bool) -> Result<Vec<Message>> {
+async fn plan_remove(app: &App, host: &Host, is_gone: bool) -> Result<Vec<Message>> {
     let name = &host.name;
     require_not_first_host(host)?;
-    let HostView { nodes, seen, .. } = show(app, host.clone()).await?;
-    if !nodes.is_empty() && (seen.health_error.is_none() || !is_gone) {
+    let is_answering = view::check_now(app, host).await;
+    let nodes = nodes_on(app, host).await?;
+    if !nodes.is_empty() && (is_answering || !is_gone) {
         let names: Vec<&str> = nodes.iter().map(|(_, node)| node.name.as_str()).collect();
-        let remedy = match seen.health_error {
-            None => {
+        let remedy = match is_answering {
+            true => {
                 let drain = ActionKind::DrainHost.target(name);
                 Message::new(format!("move them with {drain}"), [drain])
             }
-            Some(_) => {
+            false => {
                 let gone = ActionKind::OptionHostGone.target(name);
                 let advice = format!(
                     "it does not answer; if the machine and its data are gone for good, add {}",
@@ -77,14 +149,6 @@ fn loss_warning((cluster, node): &(Cluster, Node)) -> Message {
     Message::new(format!("{name}{role} loses its data; afterwards, {hint}"), hint.actions)
 }
 
-/// What is left to do after a host was removed.
-pub struct Removal {
-    /// One sentence for each of its nodes.
-    pub lost: Vec<Message>,
-    /// Why its machine may still accept Mainstay's SSH key.
-    pub ssh_key_left: Option<String>,
-}
-
 /// Removes the host, whose certificate is refused from now on. Nodes of a host that is gone are
 /// placed anew when they get data again.
 pub async fn remove(
@@ -92,12 +156,13 @@ pub async fn remove(
     host: &Host,
     is_gone: bool,
     confirm: Option<&str>,
-) -> Result<Removal> {
+) -> Result<dto::HostRemoved> {
     let lost = plan_remove(app, host, is_gone).await?;
     app::require_confirmation(confirm, &host.name)?;
     let ssh_key_left = revoke_ssh_key(app, host).await?;
     forget(app, host, !lost.is_empty(), None).await?;
-    Ok(Removal { lost, ssh_key_left })
+    let (lost, lost_messages) = text_list(lost);
+    Ok(dto::HostRemoved { lost, lost_messages, ssh_key_left, operation: None })
 }
 
 /// Removes Mainstay's SSH key from the machine, and returns why the key may be left there. Call it
@@ -110,30 +175,24 @@ async fn revoke_ssh_key(app: &App, host: &Host) -> Result<Option<String>> {
     }
 }
 
-/// What replacing a host has begun.
-pub struct Replacement {
-    /// For each cluster with nodes there: the operation that fills those of the new host, or what
-    /// is left to do.
-    pub begun: Vec<(Cluster, Result<OperationId>)>,
-    /// A host that answers stays until its nodes have moved.
-    pub is_removed: bool,
-    /// As in [`Removal`].
-    pub ssh_key_left: Option<String>,
-}
-
-/// Returns the current view of the old host. Fails if it cannot be replaced by the new one.
-pub async fn plan_replace(app: &App, old: &Host, new: &Host, is_gone: bool) -> Result<HostView> {
-    require_not_first_host(old)?;
+/// Replaces a host by another one. If the old host answers, it is drained to the new one and stays.
+/// Otherwise it is removed, and its nodes are rebuilt on the new host where possible.
+pub async fn replace_host(call: Call, id: String, request: dto::ReplaceHost) -> Result<Plan> {
+    let app = &*call.app;
+    let old = find(&call, &id).await?;
+    let new = resolve(app, &request.with).await?;
+    require_not_first_host(&old)?;
     if old.id == new.id {
         let add = ActionKind::AddHost.action();
         let why = format!("host {} cannot replace itself; add the new host with {add}", old.name);
         return Err(Error::invalid("with", why).with_action(add));
     }
-    let view = show(app, old.clone()).await?;
+    let is_answering = view::check_now(app, &old).await;
+    let nodes = nodes_on(app, &old).await?;
     for (cluster, node) in
-        view.nodes.iter().filter(|(cluster, _)| cluster.desired_state != DesiredState::Deleted)
+        nodes.iter().filter(|(cluster, _)| cluster.desired_state != DesiredState::Deleted)
     {
-        if view.seen.health_error.is_some() && !is_gone && cluster.is_sole_primary(&node.id) {
+        if !is_answering && !request.gone && cluster.is_sole_primary(&node.id) {
             let cluster_name = &cluster.name;
             let name = &node.name;
             let gone = ActionKind::OptionHostGone.target(&old.name);
@@ -146,32 +205,42 @@ pub async fn plan_replace(app: &App, old: &Host, new: &Host, is_gone: bool) -> R
             let why = Message::new(why, [gone]).with_actions(hint.actions);
             return Err(Error::conflict(ErrorCode::HostInUse, why));
         }
-        placement::require_suitable_host(app, cluster, new).await?;
+        placement::require_suitable_host(app, cluster, &new).await?;
     }
-    Ok(view)
+    let describe_node = |(cluster, node): &(Cluster, Node)| {
+        if is_answering {
+            format!("{} will move to host {}", node.name, new.name)
+        } else if cluster.is_sole_primary(&node.id) {
+            format!("{}, the primary of {}, will lose its data", node.name, cluster.name)
+        } else {
+            format!("{} will lose its data and be rebuilt on host {}", node.name, new.name)
+        }
+    };
+    let preview =
+        Preview::default().also_all(nodes.iter().map(describe_node)).also(removal_sentence(&old));
+    Ok(Plan::new(preview, async move {
+        app::require_confirmation(request.confirm.as_deref(), &old.name)?;
+        if is_answering {
+            return Reply::data(replacement(drain(&call, &old, Some(&new.name)).await?));
+        }
+        let ssh_key_left = revoke_ssh_key(&call.app, &old).await?;
+        forget(&call.app, &old, true, Some(&new)).await?;
+        let rebuilt = replacement(rebuild(&call, &nodes).await?);
+        let machine = providers::machine_of(&call.app, &old.id).await?;
+        let reply = Reply::data(dto::HostReplacement { removed: true, ssh_key_left, ..rebuilt })?;
+        Ok(reply.warn(machine.as_ref().map(cost_warning)))
+    }))
 }
 
-/// Replaces the host `old` by `new`. If `old` answers, it is drained to `new` and stays. Otherwise
-/// it is removed, and its nodes are rebuilt on `new`, except in clusters whose only primary was
-/// there.
-pub async fn replace(
-    app: &App,
-    by: &Actor,
-    (old, new): (&Host, &Host),
-    is_gone: bool,
-    confirm: Option<&str>,
-) -> Result<Replacement> {
-    let HostView { nodes, seen, .. } = plan_replace(app, old, new, is_gone).await?;
-    app::require_confirmation(confirm, &old.name)?;
-    if seen.health_error.is_none() {
-        return Ok(Replacement {
-            begun: drain_to(app, by, old, Some(&new.name)).await?,
-            is_removed: false,
-            ssh_key_left: None,
-        });
-    }
-    let ssh_key_left = revoke_ssh_key(app, old).await?;
-    forget(app, old, true, Some(new)).await?;
+/// The replacement of a host that stays.
+fn replacement(drain: dto::HostDrain) -> dto::HostReplacement {
+    let dto::HostDrain { moves, refused, refused_messages } = drain;
+    dto::HostReplacement { moves, refused, refused_messages, removed: false, ssh_key_left: None }
+}
+
+/// Rebuilds the nodes of a lost host, except in clusters whose only primary was there.
+async fn rebuild(call: &Call, nodes: &[(Cluster, Node)]) -> Result<dto::HostDrain> {
+    let app = &*call.app;
     let mut begun = vec![];
     for cluster_nodes in nodes
         .chunk_by(|a, b| a.0.id == b.0.id)
@@ -183,21 +252,11 @@ pub async fn replace(
         let rebuilt = match cluster_nodes.iter().find(|(_, node)| cluster.is_sole_primary(&node.id))
         {
             Some(primary) => Err(Error::conflict(ErrorCode::NoData, loss_warning(primary))),
-            None => nodes::resync(app, by, cluster, &names, Some(cluster.name.as_str()))
+            None => nodes::resync(app, &call.actor, cluster, &names, Some(cluster.name.as_str()))
                 .await
                 .map_err(|e| e.with_hint(remedy::repair_hint(cluster.name.as_str()))),
         };
         begun.push((cluster.clone(), rebuilt));
     }
-    Ok(Replacement { begun, is_removed: true, ssh_key_left })
-}
-
-/// A warning if failover between hosts would end without this host.
-pub async fn failover_loss_warning(app: &App, host: &Host) -> Result<Option<String>> {
-    // The first host is not among the joined ones, so their number is that of the hosts that stay.
-    let is_needed = leaders::load_state(app).await?.coordination.etcd.contains(&host.id)
-        && app.agent.joined_hosts().len() < 3;
-    Ok(is_needed.then(|| {
-        "fewer than three hosts are left, so that no cluster fails over between hosts".into()
-    }))
+    view::moves(app, begun).await
 }
