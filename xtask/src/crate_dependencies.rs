@@ -53,10 +53,7 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
                 "runtimes",
             ],
         ),
-        (
-            "api",
-            &["control", "identity", "api-types", "store", "operations", "rpc", "drivers", "model"],
-        ),
+        ("api", &["control", "api-types", "store", "operations", "rpc", "model"]),
         (
             "mainstay",
             &[
