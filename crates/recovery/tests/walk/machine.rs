@@ -173,7 +173,8 @@ impl Machine {
         self.open().await?;
         if self.app().leadership.replaced().is_some() {
             let first = hosts::first(self.app()).await?;
-            claims::take_over(self.app(), &first, Some(&first.name)).await?;
+            let request = serde_json::from_value(serde_json::json!({ "confirm": first.name }));
+            claims::take_over(mainstay_world::call(self.app()).await?, request.unwrap()).await?;
             self.stop().await;
             self.open().await?;
         }

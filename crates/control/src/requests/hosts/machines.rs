@@ -40,8 +40,6 @@ use mainstay_operations::{LockMode, Operation, OperationFilter};
 /// Prices that differ by less than half a cent count as equal.
 const PRICE_TOLERANCE: f64 = 0.005;
 
-pub type RentalRequest = dto::MachineOrder;
-
 pub struct PlannedRental {
     pub hosts: Vec<add_host::State>,
     pub plan: MachinePlan,

@@ -2,6 +2,7 @@
 
 use crate::loops::scenario::{Scenario, check_failed};
 use async_trait::async_trait;
+use mainstay_api_types::{DumpPart, InstallEngines};
 use mainstay_control::{
     App,
     ops::hosts::{
@@ -12,22 +13,17 @@ use mainstay_control::{
 use mainstay_model::{OperationId, Result};
 use mainstay_operations::Operation;
 use mainstay_testkit::builds::{Item, bundle, package};
-use mainstay_world::{ControlPlane, World, project, test_actor};
+use mainstay_world::{ControlPlane, World, call, project, start, test_actor};
 
 async fn upload(app: &App) -> Result<()> {
-    builds::store_upload(app, "a", 0, bundle(&package(&[Item::File("bin/tool", b"program")])))
-        .await?;
-    builds::import_upload(app, "a").await.map(drop)
+    let data = bundle(&package(&[Item::File("bin/tool", b"program")]));
+    builds::upload_engine(call(app).await?, "a".into(), DumpPart { offset: 0, data }).await?;
+    builds::import_engine(call(app).await?, "a".into()).await.map(drop)
 }
 
 async fn install(app: &App) -> Result<OperationId> {
-    builds::install(
-        app,
-        &test_actor(),
-        &project(app).await?.id,
-        builds::plan_install(app, &["tool".into()], &[]).await?,
-    )
-    .await
+    let request = InstallEngines { engines: vec!["tool".into()], hosts: vec![] };
+    start(builds::install_engine(call(app).await?, request)).await
 }
 
 /// An error if it is installed, but not intact.
@@ -36,10 +32,8 @@ async fn is_installed(app: &App) -> Result<bool> {
     else {
         return Ok(false);
     };
-    match builds::verify(app, &placed).await.remove(0).1 {
-        Ok(differences) if differences.is_empty() => Ok(true),
-        other => check_failed(format!("{other:?}")),
-    }
+    let reply = builds::verify_engine(call(app).await?, placed.build.spec()).await?;
+    if reply.is_failed_check { check_failed("the build is not intact") } else { Ok(true) }
 }
 
 pub struct Install;
@@ -96,13 +90,7 @@ impl Scenario for Remove {
         control.await_success(&install(&control.app).await?).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        builds::remove(
-            app,
-            &test_actor(),
-            &project(app).await?.id,
-            builds::resolve(app, "tool").await?,
-        )
-        .await
+        start(builds::remove_engine(call(app).await?, "tool".into())).await
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         if is_installed(app).await? && succeeded {

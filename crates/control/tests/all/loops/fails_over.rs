@@ -5,11 +5,7 @@ use crate::loops::{auto_start::DiesAt, scenario::Shop};
 use async_trait::async_trait;
 use mainstay_control::{
     ops::nodes::promote::forced::ForcePromote,
-    requests::{
-        clusters,
-        hosts::{disk_use, disks},
-        nodes,
-    },
+    requests::{clusters, hosts::disk_use, nodes},
     tasks::monitoring::observe,
 };
 use mainstay_drivers::runtime::InstanceId;
@@ -18,7 +14,7 @@ use mainstay_operations::{
     FaultAction, FaultInjector, FaultPoint, FaultTiming, Operation, RunnerOptions,
 };
 use mainstay_store::{self as store, Paging, audit::AuditFilter};
-use mainstay_world::{ControlPlane, World, await_end, cluster, fast_retries, test_actor};
+use mainstay_world::{ControlPlane, World, await_end, call, cluster, fast_retries, test_actor};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
@@ -136,10 +132,8 @@ async fn the_data_of_a_fenced_primary_is_listed_with_the_command_that_frees_it()
     fixture.lose_primary(&control).await;
     control.run_task("fail_over").await.unwrap();
     fixture.settled(&control).await;
-    let mut uses = vec![];
-    for (usage, tenant) in disks::of_project(&control.app, &fixture.shop.project).await.unwrap() {
-        uses.extend(disk_use::on_disk(&control.app, &usage.disk, &tenant).await.unwrap().unwrap());
-    }
+    let disks = disk_use::list_disks(call(&control.app).await.unwrap()).await.unwrap();
+    let uses: Vec<_> = disks.items.into_iter().flat_map(|disk| disk.uses.unwrap()).collect();
     let commands: Vec<_> =
         uses.iter().filter(|found| found.bytes > 0).map(|found| found.command.as_deref()).collect();
     assert!(commands.contains(&Some("mainstay node remove shop shop-1")), "{commands:?}");

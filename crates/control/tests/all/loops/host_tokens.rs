@@ -4,6 +4,7 @@ use mainstay_api_types::PatchUser;
 use mainstay_control::{
     Actor, App,
     requests::{
+        call::Call,
         hosts::join,
         people::{
             tokens::{self, NewToken},
@@ -11,7 +12,7 @@ use mainstay_control::{
         },
     },
 };
-use mainstay_model::{ErrorKind, Result, Role, Secret, UserId, user::User};
+use mainstay_model::{ErrorKind, Result, Role, Secret, UserId, fleet::JoinToken, user::User};
 use mainstay_rpc::verbs::peers::JoinInstallation;
 use mainstay_store as store;
 use mainstay_world::{World, test_actor};
@@ -47,7 +48,9 @@ async fn host_token(app: &App, by: &User) -> Secret {
     };
     let (row, _) = tokens::create(app, new).await.unwrap();
     let actor = Actor { token: Some(row.id), ..test_actor() };
-    join::invite(app, &actor, None, Default::default()).await.unwrap().token.secret
+    let call = Call { actor, ..mainstay_world::call(app).await.unwrap() };
+    let created = join::create_host_token(call, Default::default()).await.unwrap();
+    JoinToken::parse(&created.token).unwrap().secret
 }
 
 async fn join_as(app: &App, number: u8, secret: Secret) -> Result<()> {

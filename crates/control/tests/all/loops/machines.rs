@@ -6,6 +6,7 @@ use crate::loops::{
     scenario::{Scenario, check_failed},
 };
 use async_trait::async_trait;
+use mainstay_api_types::{AddProvider, MachineOrder};
 use mainstay_control::{
     Actor, App,
     ops::{
@@ -27,8 +28,8 @@ use mainstay_control::{
     requests::{
         clusters::{self, Deletion, create},
         hosts::{
-            self, add, destruction,
-            machines::{self, PlannedRental, RentalRequest, SpreadRule},
+            self, destruction,
+            machines::{self, PlannedRental, SpreadRule},
             provider_accounts, remove, upgrade,
         },
         nodes,
@@ -38,26 +39,24 @@ use mainstay_control::{
 use mainstay_model::{
     AllowEntry, Error, ErrorCode, NodeId, OperationId, Result, Secret, cluster::SocketAddress,
 };
-use mainstay_operations::{ExecutionStatus, Operation};
+use mainstay_operations::{ExecutionStatus, LockMode, Operation};
 use mainstay_world::{
-    ControlPlane, World, await_end, cluster, cluster_request, project, test_actor,
+    ControlPlane, World, await_end, call, cluster, cluster_request, project, start, test_actor,
 };
 
 pub async fn open(world: &World, app: &App) -> Result<()> {
     world.allow_hosts(app).await?;
-    provider_accounts::add(
-        app,
-        "cloud",
-        "hetzner",
-        None,
-        provider_accounts::ProviderSettings { token: Some(Secret::new("t")), ..Default::default() },
-    )
-    .await
-    .map(drop)
+    let request = AddProvider {
+        name: "cloud".into(),
+        kind: "hetzner".into(),
+        token: Some(Secret::new("t")),
+        ..Default::default()
+    };
+    provider_accounts::add_provider(call(app).await?, request).await.map(drop)
 }
 
 async fn order(app: &App, count: usize) -> Result<PlannedRental> {
-    let order = RentalRequest {
+    let order = MachineOrder {
         provider: "cloud".into(),
         region: "here".into(),
         plan: "small".into(),
@@ -68,13 +67,16 @@ async fn order(app: &App, count: usize) -> Result<PlannedRental> {
 }
 
 pub async fn add_host(app: &App) -> Result<OperationId> {
-    add::submit(app, &test_actor(), &project(app).await?.id, &order(app, 1).await?.hosts[0]).await
+    let state = order(app, 1).await?.hosts.remove(0);
+    let subject = submit::subject_of(&project(app).await?.id, "", &format!("host {}", state.name));
+    let by = test_actor().name;
+    let addition = submit::submission::<AddHost>(&state, Some(subject), LockMode::Exclusive, &by)?;
+    app.runner.submit(addition).await
 }
 
 async fn destroy(app: &App) -> Result<OperationId> {
     let machine = services::hosts::providers::machines(app).await?.remove(0);
-    machines::destroy(app, &test_actor(), &project(app).await?.id, &machine, Some(&machine.name))
-        .await
+    machines::destroy(&call(app).await?, &machine).await
 }
 
 /// Checks the number of running machines, their rows and hosts, and that none was created twice.
@@ -147,7 +149,7 @@ impl Scenario for Rented {
         match self {
             Rented::Host => add_host(app).await,
             Rented::Upgrade => {
-                upgrade::upgrade(app, &by, &project.id, &upgrade::plan(app, &[]).await?).await
+                start(upgrade::upgrade_hosts(call(app).await?, Default::default())).await
             }
             Rented::Destroy => destroy(app).await,
             // The requests would refuse these engines, which have no builds.
@@ -344,7 +346,9 @@ async fn a_machine_with_a_backup_storage_is_not_destroyed() {
     )
     .await
     .unwrap();
-    assert_eq!(machines::plan_destroy(app, &machine).await.unwrap_err().message, as_host.message);
+    let plan =
+        machines::destroy_machine(call(app).await.unwrap(), machine.name, Default::default());
+    assert_eq!(plan.await.map(drop).unwrap_err().message, as_host.message);
 }
 
 async fn opened() -> (World, ControlPlane) {
@@ -492,8 +496,6 @@ async fn a_machine_without_nodes_is_told_after_an_hour_unless_it_is_drained() {
     mainstay_store::machines::put(&mut tx, &machine).await.unwrap();
     mainstay_store::commit(tx).await.unwrap();
     assert_eq!(alerts().await, 1);
-    hosts::drain(app, &test_actor(), &hosts::resolve(app, &machine.name).await.unwrap())
-        .await
-        .unwrap();
+    hosts::drain_host(call(app).await.unwrap(), machine.name).await.unwrap();
     assert_eq!(alerts().await, 0);
 }
