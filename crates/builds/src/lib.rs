@@ -9,6 +9,7 @@ mod apt;
 mod bundle;
 mod cache;
 mod catalogue;
+mod channel_client;
 mod conda;
 mod download;
 mod entry;

@@ -6,7 +6,7 @@
 //! text for keys that end in `conda"`, instead of parsing all of it.
 
 use crate::{
-    download::{ChannelClient, download_error},
+    channel_client::{ChannelClient, download_error},
     installs::Installs,
     releases::PackageRelease,
 };

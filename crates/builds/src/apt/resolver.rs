@@ -7,7 +7,7 @@ use super::{
     solve::choose_packages,
 };
 use crate::{
-    download::{ChannelClient, REPOSITORY_HINT, run_blocking},
+    channel_client::{ChannelClient, REPOSITORY_HINT, run_blocking},
     installs::Installs,
 };
 use mainstay_drivers::progress::Progress;

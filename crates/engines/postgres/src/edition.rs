@@ -11,7 +11,6 @@ use crate::{
     connect::{
         Session, connect_admin, connect_admin_to, connect_read_only, run_as_first_statement, sql,
     },
-    extensions::parameters::TIMESCALE_WORKERS,
     names::Name,
     tools::{SHORT_TIMEOUT, Tool},
 };
@@ -28,6 +27,8 @@ use mainstay_model::{
 };
 use std::path::{Path, PathBuf};
 use tokio_postgres::error::SqlState;
+
+pub(crate) const TIMESCALE_WORKERS: &str = "timescaledb.max_background_workers";
 
 pub(crate) struct Edition {
     /// The name, as given in `--engine`.

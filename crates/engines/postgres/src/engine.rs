@@ -4,9 +4,9 @@
 //! An *edition* is PostgreSQL with an extension in every database, such as TimescaleDB.
 
 use crate::{
-    Postgres, bootstrap, config, configure, connect, discover, edition,
-    extensions::parameters::TIMESCALE_WORKERS, login_reader, parameters, probe, replicate, sizing,
-    slots, standby_limits,
+    Postgres, bootstrap, config, configure, connect, discover,
+    edition::{self, TIMESCALE_WORKERS},
+    login_reader, parameters, probe, replicate, sizing, slots, standby_limits,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{

@@ -9,7 +9,7 @@ mod installation;
 mod tests;
 mod upgrade;
 
-use checks::{CHECKS, Check, Test};
+use checks::{CHECKS, Check, NO_HOST_FAILOVER, Test};
 use facts::{DoctorFacts, Gap};
 use mainstay_model::Time;
 use serde::{Deserialize, Serialize};
@@ -95,7 +95,7 @@ pub fn examine(facts: &DoctorFacts, accepted: &HashSet<String>) -> Vec<DoctorFin
 /// `no_host_failover` can always be accepted: up to version 0.4.0 it was also reported on one
 /// machine and for copies, and scripts accept it there.
 pub fn is_acceptable(check: &Check, facts: &DoctorFacts, id: &str) -> bool {
-    check.code == "no_host_failover"
+    check.code == NO_HOST_FAILOVER
         || failing_objects(check, facts).iter().any(|object| object.id == id)
 }
 

@@ -1,12 +1,12 @@
 //! The parameters of extensions that users can set.
 
 use super::{faults::ALLOW_SETTING, permissions::PERMISSIONS};
+use crate::edition::TIMESCALE_WORKERS;
 use mainstay_engine_support::Row;
 use mainstay_model::engine::ParameterKind;
 
 pub(crate) const CRON_DATABASE: &str = "cron.database_name";
 pub(crate) const LAUNCH_JOBS: &str = "cron.launch_active_jobs";
-pub(crate) const TIMESCALE_WORKERS: &str = "timescaledb.max_background_workers";
 
 const RESTART: bool = true;
 const RELOAD: bool = false;

@@ -2,7 +2,7 @@
 
 use super::{
     offered::{self, CRON},
-    parameters::{CRON_DATABASE, LAUNCH_JOBS, TIMESCALE_WORKERS},
+    parameters::{CRON_DATABASE, LAUNCH_JOBS},
     permissions::PERMISSIONS,
     server::cron_database,
     upkeep::load_hints_sql,
@@ -12,6 +12,7 @@ use crate::{
     collations::databases_and_templates,
     connect::{Session, cluster_database, connect_admin_to, literal, sql},
     edition,
+    edition::TIMESCALE_WORKERS,
     names::Name,
 };
 use mainstay_drivers::{Result, engine::Node};

@@ -6,6 +6,8 @@ use crate::monitoring::doctor::{
     installation, upgrade,
 };
 
+pub const NO_HOST_FAILOVER: &str = "no_host_failover";
+
 #[derive(Debug)]
 pub struct Check {
     pub code: &'static str,
@@ -211,7 +213,7 @@ pub const CHECKS: &[Check] = &[
         test: Test::Cluster(clusters::no_maintenance_window),
     },
     Check {
-        code: "no_host_failover",
+        code: NO_HOST_FAILOVER,
         title: "The loss of one host stops the cluster",
         remedy: "Use three hosts, keep a replica on another host than the primary, and turn on automatic failover.",
         test: Test::Cluster(clusters::no_host_failover),
