@@ -5,9 +5,13 @@ use axum::{
     http::header,
     response::{IntoResponse, Response},
 };
+use csv::{QuoteStyle, Terminator, WriterBuilder};
 use mainstay_api_types as dto;
 use mainstay_control::requests::people::audit_log;
 use mainstay_model::{Error, Result};
+
+const CSV_HEADER: &str = "at,actor,action,object_kind,object_name,object_id,result,from,detail,\
+                          project,id,project_name,actor_id\r\n";
 
 pub(crate) async fn export_audit(http: Http) -> Result<Response> {
     let call = http.call()?;
@@ -18,9 +22,9 @@ pub(crate) async fn export_audit(http: Http) -> Result<Response> {
     };
     let rows = audit_log::entries_to_export(&call).await?;
     let (kind, name, body) = if is_json {
-        ("application/json", "audit.json", serde_json::to_string_pretty(&rows).unwrap_or_default())
+        ("application/json", "audit.json", serde_json::to_vec_pretty(&rows).unwrap_or_default())
     } else {
-        ("text/csv; charset=utf-8", "audit.csv", to_csv(&rows))
+        ("text/csv; charset=utf-8", "audit.csv", to_csv(CSV_HEADER, rows.into_iter().map(cells))?)
     };
     let disposition = format!("attachment; filename=\"{name}\"");
     let headers =
@@ -28,45 +32,43 @@ pub(crate) async fn export_audit(http: Http) -> Result<Response> {
     Ok((headers, body).into_response())
 }
 
-fn to_csv(rows: &[dto::AuditEntry]) -> String {
-    let mut output = String::from(
-        "at,actor,action,object_kind,object_name,object_id,result,from,detail,project,id,\
-         project_name,actor_id\r\n",
-    );
-    for entry in rows {
-        let or_empty = |text: &Option<String>| text.clone().unwrap_or_default();
-        let at = entry.at.to_string();
-        let name = or_empty(&entry.object_name);
-        let id = or_empty(&entry.object_id);
-        let from = or_empty(&entry.from);
-        let project = or_empty(&entry.project);
-        let project_name = or_empty(&entry.project_name);
-        let actor_id = or_empty(&entry.actor_id);
-        let cells = [
-            &at,
-            &entry.actor,
-            &entry.action,
-            &entry.object_kind,
-            &name,
-            &id,
-            &entry.result,
-            &from,
-            &entry.detail,
-            &project,
-            &entry.id,
-            &project_name,
-            &actor_id,
-        ];
-        output.push_str(&cells.map(|text| csv_cell(text)).join(","));
-        output.push_str("\r\n");
+fn cells(entry: dto::AuditEntry) -> [String; 13] {
+    [
+        entry.at.to_string(),
+        entry.actor,
+        entry.action,
+        entry.object_kind,
+        entry.object_name.unwrap_or_default(),
+        entry.object_id.unwrap_or_default(),
+        entry.result,
+        entry.from.unwrap_or_default(),
+        entry.detail,
+        entry.project.unwrap_or_default(),
+        entry.id,
+        entry.project_name.unwrap_or_default(),
+        entry.actor_id.unwrap_or_default(),
+    ]
+}
+
+/// Returns `header`, followed by a line for each row.
+fn to_csv<const N: usize>(
+    header: &str,
+    rows: impl Iterator<Item = [String; N]>,
+) -> Result<Vec<u8>> {
+    let mut writer = WriterBuilder::new()
+        .quote_style(QuoteStyle::Always)
+        .terminator(Terminator::CRLF)
+        .from_writer(Vec::from(header));
+    for row in rows {
+        writer.write_record(row.map(|text| without_formulas(&text))).map_err(Error::internal)?;
     }
-    output
+    writer.into_inner().map_err(Error::internal)
 }
 
 /// Spreadsheets run cells that start like a formula. An apostrophe makes them text. In many
 /// countries a spreadsheet splits at semicolons, so it misses the quotes, and begins a cell after
 /// each semicolon and line break in the text.
-fn csv_cell(text: &str) -> String {
+fn without_formulas(text: &str) -> String {
     let mut cell = String::new();
     for part in text.split_inclusive([';', '\r', '\n']) {
         let start = part.trim_start_matches(|c: char| c.is_whitespace() || c == '"');
@@ -75,12 +77,12 @@ fn csv_cell(text: &str) -> String {
         }
         cell.push_str(part);
     }
-    format!("\"{}\"", cell.replace('"', "\"\""))
+    cell
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::routes::audit_export::csv_cell;
+    use crate::routes::audit_export::to_csv;
 
     #[test]
     fn what_looks_like_a_formula_is_text() {
@@ -97,7 +99,8 @@ mod tests {
             ("a;\"=1", "\"a;'\"\"=1\""),
             ("a\r\n@b", "\"a\r\n'@b\""),
         ] {
-            assert_eq!(csv_cell(text), expected);
+            let line = to_csv("", std::iter::once([text.to_string()])).unwrap();
+            assert_eq!(String::from_utf8(line).unwrap(), format!("{expected}\r\n"));
         }
     }
 }
