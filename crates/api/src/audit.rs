@@ -246,7 +246,7 @@ fn detail(audited: &AuditedRequest<'_>, response: &Response) -> Value {
     }
     if let Some(started) = response.extensions().get::<StartedOperation>() {
         put("operation", json!(started.operation));
-        put("made", started.made.as_ref().map_or(Value::Null, |(kind, id)| json!({ *kind: id })));
+        put("made", started.made.as_ref().map_or(Value::Null, |(kind, id)| json!({ kind: id })));
     }
     Value::Object(detail)
 }

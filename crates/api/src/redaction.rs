@@ -15,7 +15,7 @@ use axum::{
 };
 use futures::TryStreamExt;
 use mainstay_control::{Actor, requests::operation_view::redact_error};
-use mainstay_model::{Error, ErrorCode, ErrorKind, Role, sensitive};
+use mainstay_model::{ErrorCode, ErrorKind, Role, sensitive};
 
 /// The header with a warning about a request that has succeeded.
 pub(crate) const WARNING_HEADER: &str = "x-mainstay-warning";
