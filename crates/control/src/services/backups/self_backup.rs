@@ -31,10 +31,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The copies in one storage.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct SelfBackupStatus {
-    pub(crate) last: Option<LastSelfBackup>,
+pub struct SelfBackupStatus {
+    pub last: Option<LastSelfBackup>,
     pub(crate) tried_at: Option<Time>,
-    pub(crate) error: Option<String>,
+    pub error: Option<String>,
     /// Why the storage refused to delete older copies.
     #[serde(default, rename = "stays")]
     pub(crate) deletion_refusal: Option<String>,
