@@ -7,7 +7,7 @@ use crate::{
     connect::{Session, connect_admin, connect_without_options, sql},
     current_settings::{self, pending_restart},
     edition,
-    extensions::{faults, upkeep},
+    extensions::{enforcement, upkeep},
     parameters::custom,
     replicate::drop_stale_slots,
     standby_limits::with_required_limits,
@@ -35,7 +35,7 @@ pub(super) async fn configure(node: &Node) -> Result<ConfigureOutcome> {
     }
     custom::allow_chosen(node).await?;
     upkeep::apply_settings(node).await?;
-    faults::apply(node).await?;
+    enforcement::apply(node).await?;
     let pending = pending_restart(&session, node)
         .await
         .map_err(sql("reading which settings need a restart"))?;
@@ -140,5 +140,5 @@ pub(super) async fn after_start(node: &Node) -> Result<()> {
         Some(edition) => edition.update(node).await?,
         None => {}
     }
-    faults::apply(node).await
+    enforcement::apply(node).await
 }

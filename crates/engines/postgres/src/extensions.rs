@@ -5,6 +5,7 @@
 //! where that is refused, and in migrations.
 
 mod creation;
+pub(crate) mod enforcement;
 pub(crate) mod faults;
 pub(crate) mod offered;
 pub(crate) mod parameters;

@@ -4,7 +4,7 @@
 use crate::{
     Postgres, collations, configure,
     connect::connect_admin,
-    extensions::{faults, updates, upkeep},
+    extensions::{enforcement, updates, upkeep},
     grants, monitoring, privileges, roles,
     trusted::CompareFiles,
 };
@@ -14,7 +14,7 @@ use mainstay_drivers::{Result, engine::Node, maintenance::ServerMaintenance, pro
 #[async_trait]
 impl ServerMaintenance for Postgres {
     async fn repair(&self, node: &Node) -> Result<()> {
-        faults::apply(node).await?;
+        enforcement::apply(node).await?;
         monitoring::repair(node).await?;
         grants::update_earlier_users(&connect_admin(node).await?, node).await?;
         privileges::ensure_or_warn(node).await;

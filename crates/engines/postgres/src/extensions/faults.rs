@@ -5,16 +5,10 @@
 //! node's configuration, so they follow the build and the setting, and not the data.
 
 use super::offered;
-use crate::{
-    connect::{Session, connect_admin, sql},
-    privileges,
-};
 use mainstay_drivers::{
     Result,
-    engine::{Exposure, Node, NodePlan},
-    files,
+    engine::{Node, NodePlan},
 };
-use mainstay_engine_support::{private_file, remove_file};
 use mainstay_model::{ActionKind, Error, ErrorCode, Message, error::sanitize};
 use std::collections::BTreeMap;
 
@@ -81,7 +75,7 @@ pub(crate) fn require_allowed(node: &Node, name: &str) -> Result<()> {
     refusal(node, name).map_or(Ok(()), |text| Err(Error::conflict(ErrorCode::NotAllowed, text)))
 }
 
-fn refusals(node: &Node) -> BTreeMap<&str, String> {
+pub(super) fn refusals(node: &Node) -> BTreeMap<&str, String> {
     let names = node.extension_faults.keys().map(String::as_str);
     names.filter_map(|name| Some((name, refusal(node, name)?.text))).collect()
 }
@@ -89,40 +83,4 @@ fn refusals(node: &Node) -> BTreeMap<&str, String> {
 /// Whether each database needs the trigger.
 pub(crate) fn has_refusals(node: &Node) -> bool {
     !refusals(node).is_empty()
-}
-
-/// Writes the refusals of a served node, and installs the trigger if its data has none yet.
-pub(crate) async fn apply(node: &Node) -> Result<()> {
-    const HAS_TRIGGER: &str = "SELECT EXISTS (SELECT FROM pg_event_trigger WHERE evtname = $1)";
-    if node.exposure == Exposure::Isolated {
-        return Ok(());
-    }
-    let path = node.paths.run.join("postgresql.conf.refusals");
-    let refusals = refusals(node);
-    if refusals.is_empty() {
-        return remove_file(&path).await;
-    }
-    let content = serde_json::to_vec(&refusals).map_err(Error::internal)?;
-    if files::read(&path).ok().as_ref() != Some(&content) {
-        node.put_files(vec![private_file(path, content)]).await?;
-    }
-    let session = connect_admin(node).await?;
-    let action = "looking for the trigger that refuses extensions";
-    let has_trigger: bool =
-        session.query_one_scalar(HAS_TRIGGER, &[&TRIGGER]).await.map_err(sql(action))?;
-    if !has_trigger {
-        privileges::ensure_or_warn(node).await;
-    }
-    Ok(())
-}
-
-/// Turns the trigger of the session's database on or off, if it has one. A database that is copied
-/// from a backup keeps its extensions.
-pub(crate) async fn set_enforced(session: &Session, is_enforced: bool) -> Result<()> {
-    let state = if is_enforced { "ENABLE ALWAYS" } else { "DISABLE" };
-    let statement = format!(
-        "DO $$ BEGIN IF EXISTS (SELECT FROM pg_event_trigger WHERE evtname = '{TRIGGER}') THEN \
-         ALTER EVENT TRIGGER {TRIGGER} {state}; END IF; END $$"
-    );
-    session.batch_execute(&statement).await.map_err(sql("switching the check of new extensions"))
 }

@@ -104,9 +104,9 @@ pub(super) async fn copy(
     database_setup::create(&original, &cluster, target, stage).await?;
     progress.start_phase("copying the database");
     let copy = connect_admin_by_name(target, stage).await?;
-    extensions::faults::set_enforced(&copy, false).await?;
+    extensions::enforcement::set_enforced(&copy, false).await?;
     Transfer { source, target, database: stage, schema: stage }.copy_database().await?;
-    extensions::faults::set_enforced(&copy, true).await?;
+    extensions::enforcement::set_enforced(&copy, true).await?;
     progress.start_phase("comparing the rows");
     let (rows, differences) = rows::compare(source, target, stage, None).await?;
     rows::compare_large_objects(&original, &copy).await?;
