@@ -53,7 +53,9 @@ impl Http {
         value.ok_or_else(|| Error::internal(format!("the path has no parameter {name}")))
     }
 
-    pub fn body<T: DeserializeOwned>(&self) -> Result<T> {
+    /// `Body` is the type in the route's row. A function that also accepts `null` takes it as an
+    /// `Option`.
+    pub fn body<Body, T: From<Body> + DeserializeOwned>(&self) -> Result<T> {
         body::read(&self.parts.headers, &self.body)
     }
 }

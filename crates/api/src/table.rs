@@ -9,7 +9,7 @@ use crate::{
 use axum::Router;
 use mainstay_api_types::{self as dto, routes::parameters::*};
 use mainstay_control::requests::{
-    backups, clusters, hosts, monitoring, nodes, people, restores, storages,
+    backups, catalogue, clusters, hosts, monitoring, nodes, operations, people, restores, storages,
 };
 
 // Defines `NOUNS` and `starts` from the table of routes, whose rows `with_routes!` passes to it.
@@ -34,7 +34,7 @@ macro_rules! nouns {
             vec![$($(|http| Ok(into_work($($module)::+::$name(
                 http.context()?,
                 $(http.path_parameter(stringify!($parameter))?,)*
-                $(http.body::<dto::$body>()?,)?
+                $(http.body::<dto::$body, _>()?,)?
             ))),)*)*]
         }
     };
