@@ -37,7 +37,7 @@ it('invites by a link that works once, and shows the guest what the role allows'
   const role = ask.dialog.getByRole('combobox', { name: 'Role' });
   expect(await role.inputValue()).toBe('viewer');
   await role.click();
-  await page.getByRole('option', { name: 'operator' }).click();
+  await page.getByRole('listbox').getByRole('option', { name: 'operator' }).click();
   await ask.button('Invite').click();
   const link = await linkIn(page);
   const guest = await world.newPage({ fresh: true });
