@@ -1,6 +1,9 @@
 //! Restores a snapshot as a stream. The calling thread plans the reads and writes the files in
 //! order. Other threads fetch ranges of packs ahead of it, and decode them. The memory used does
 //! not depend on the size of the snapshot.
+//!
+//! A file is stored in chunks. A blob is a chunk that is *sealed*: compressed and encrypted. To
+//! *open* it is to undo that and to check its hash. A pack is a stored file with many blobs.
 
 use super::{
     blobs::Blobs, lanes, nodes, read_cache::ReadCache, repo::Repo, snapshots, table::IndexBlob,
@@ -91,7 +94,8 @@ pub fn chunk_sums(repo: &Repo, snapshot: &str, sink: &dyn SnapshotSink) -> Resul
     Ok(())
 }
 
-/// The byte ranges to restore of each file, in ascending order.
+/// The byte ranges to restore of each file, in ascending order. Each must consist of whole chunks,
+/// as a chunk is restored whole if its first byte is in a range.
 type Ranges = BTreeMap<PathBuf, Vec<Range<u64>>>;
 
 fn total_length(ranges: &[Range<u64>]) -> u64 {
@@ -105,8 +109,9 @@ fn covers(ranges: &[Range<u64>], offset: u64) -> bool {
         .is_some_and(|range| range.contains(&offset))
 }
 
-/// Restores the entries that `sink` wants. With a `selection`, only those ranges of those files are
-/// restored.
+/// Restores the entries that `sink` wants. With a `selection`, only those [`Ranges`] of those files
+/// are restored. It ends early if `progress` is cancelled, or if `abandoned` is set, which means
+/// that the caller has dropped its future and no longer waits.
 pub fn get(
     repo: &Repo,
     snapshot: &str,
@@ -160,13 +165,13 @@ fn restore_tree(
     let Limits { readers, decoders, .. } = limits;
     let reader_repo = repo.clone();
     let decoder_blobs = blobs.clone();
-    let fetch = move |batch: &Batch| {
-        batch.ranges.iter().map(|(pack, bytes)| fetch(&reader_repo, pack, bytes)).collect()
+    let read_batch = move |batch: &Batch| {
+        batch.ranges.iter().map(|(pack, bytes)| read_range(&reader_repo, pack, bytes)).collect()
     };
     let mut pipeline = Pipeline {
         batch: Batch::default(),
         limits,
-        fetchers: Workers::new(readers, readers, fetch)?,
+        fetchers: Workers::new(readers, readers, read_batch)?,
         decoders: Workers::new(decoders, 2 * decoders + 2, move |slice| {
             decode(&decoder_blobs, slice)
         })?,
@@ -200,7 +205,7 @@ fn restore_tree(
 /// tried.
 type Fetched = Option<Bytes>;
 
-fn fetch(repo: &Repo, pack: &Id, bytes: &Range<u64>) -> Result<Fetched> {
+fn read_range(repo: &Repo, pack: &Id, bytes: &Range<u64>) -> Result<Fetched> {
     match repo.track_read(|| {
         repo.objects.read_at(FileType::Pack, pack, bytes.start, (bytes.end - bytes.start) as usize)
     }) {
@@ -263,10 +268,12 @@ impl BatchSlice {
     }
 }
 
-/// Returns the verified content of all blobs of the slice. Blobs are opened in groups.
-/// A blob that was not fetched or is damaged is read again from any good copy.
+/// Returns the verified content of all blobs of the slice. Several are opened at once where
+/// possible, as that hashes them faster. A blob that was not fetched or is damaged is read again
+/// from any good copy.
 fn decode(blobs: &Blobs, slice: &BatchSlice) -> Result<Vec<u8>> {
     let mut packs = vec![];
+    // Each blob with its sealed bytes, or with `None` if they could not be fetched.
     let mut stored = vec![];
     for step in slice.steps() {
         let Step::Blob(blob, number) = step else { continue };
@@ -323,7 +330,7 @@ impl Pipeline<'_> {
             || self.batch.ranges.len() >= self.limits.batch_ranges
             || self.batch.steps.len() >= BATCH_STEPS
         {
-            self.fetch()
+            self.send_batch()
         } else {
             Ok(())
         }
@@ -331,14 +338,14 @@ impl Pipeline<'_> {
 
     /// Sends the current batch to the fetchers, and passes on the oldest one if their queue is
     /// full.
-    fn fetch(&mut self) -> Result<()> {
+    fn send_batch(&mut self) -> Result<()> {
         self.fetchers
             .push(std::mem::take(&mut self.batch))?
-            .map_or(Ok(()), |(batch, fetched)| self.decode(&batch, fetched))
+            .map_or(Ok(()), |(batch, fetched)| self.send_slices(&batch, fetched))
     }
 
     /// Splits a fetched batch into slices for the decoders, and writes the slices that they return.
-    fn decode(&mut self, batch: &Arc<Batch>, fetched: Vec<Fetched>) -> Result<()> {
+    fn send_slices(&mut self, batch: &Arc<Batch>, fetched: Vec<Fetched>) -> Result<()> {
         let fetched = Arc::new(fetched);
         let mut first = 0;
         let mut size = 0;
@@ -368,9 +375,9 @@ impl Pipeline<'_> {
     }
 
     fn finish(mut self) -> Result<()> {
-        self.fetch()?;
+        self.send_batch()?;
         while let Some((batch, fetched)) = self.fetchers.pop()? {
-            self.decode(&batch, fetched)?;
+            self.send_slices(&batch, fetched)?;
         }
         while let Some((slice, plain)) = self.decoders.pop()? {
             self.writer.write(&slice, &plain)?;

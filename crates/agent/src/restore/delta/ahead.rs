@@ -1,9 +1,11 @@
 //! Compares the files of a node with a backup, and fetches what differs, while the node serves. The
-//! files are only read.
+//! files are only read. The restore that follows stops the node ("the stop"), and what was done
+//! ahead shortens that downtime.
 //!
 //! A chunk is a part of a file for which the backup has a checksum. A stamp is the metadata of a
 //! file that changes with every write, so it shows whether the file has to be compared again after
-//! the stop.
+//! the stop. The engine checks the content that each file will have after the restore: PostgreSQL,
+//! for example, verifies the checksums of its pages.
 
 use super::{
     chunk_store::{ChunkStore, Reservation, chunks_in},
@@ -73,7 +75,8 @@ impl Agent {
             backups.restored_path(snapshot_path)
         })?;
         let has_buffered_writes = backups.has_buffered_writes(&live);
-        // The engine's checks end after the stop, in the directory that the files have then.
+        // The engine's checks end after the stop, so they need the path that the files have then.
+        // A replica is restored in its data directory, any other node in a staging directory.
         let restored = if is_replica {
             live
         } else {
@@ -83,6 +86,7 @@ impl Agent {
         let hooks = backups.begin_restore(&restored);
         let comparer =
             Arc::new(Comparer { layout, hooks: hooks.clone(), progress: context.progress.clone() });
+        // Stamps contain times, so they prove nothing if the system clock is set from now on.
         let clock = ClockWatch::start()?;
         let files =
             compare_and_fetch(&comparer, storage.as_ref(), &snapshot, &chunks, has_buffered_writes)
@@ -107,8 +111,9 @@ impl Agent {
     }
 }
 
-/// Compares all files, and fetches the chunks that differ. Returns the files whose later changes
-/// would be noticed, or none if the storage has no checksums of chunks.
+/// Compares all files, and fetches the chunks that differ. Returns the results that hold as long
+/// as the file's stamp stays the same; the other files are compared again after the stop. The map
+/// is empty if the storage has no checksums of chunks.
 async fn compare_and_fetch(
     comparer: &Arc<Comparer>,
     storage: &dyn Storage,
@@ -178,13 +183,15 @@ fn compare_file(
         path,
         stamp,
         list_hash: list_hash(chunks),
+        // The engine has seen the file during the scan, which counts only if nothing differs.
         is_checked: differing.is_empty(),
         differing,
     });
     Ok((compared, reservation))
 }
 
-/// Lets the engine check the files that differ, so that they need not be read after the stop.
+/// Lets the engine check the files that differ, with the fetched chunks in place of their own, so
+/// that they need not be read after the stop.
 async fn check_differing_files(
     comparer: &Arc<Comparer>,
     storage: &dyn Storage,

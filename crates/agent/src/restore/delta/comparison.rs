@@ -1,5 +1,6 @@
 //! Holds the result of comparing a node's files while the node served. The result is kept only in
-//! memory, and is used once. Without it, the restore compares everything after the stop.
+//! memory, and is used once. Without it, the restore compares everything after it has
+//! stopped the node.
 
 use super::{
     chunk_store::ChunkStore,

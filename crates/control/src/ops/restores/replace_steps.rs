@@ -1,5 +1,8 @@
 //! Steps that the operations which replace a cluster's data share: restores in place, major
 //! upgrades, their undos, and the conversion to shards. The step `reseed` is in `replicas.rs`.
+//!
+//! A *history* is a period in which a cluster's data was not replaced. Each replacement begins a
+//! new one, so that backups of the old data can be told from those of the new.
 
 use crate::{
     App,
@@ -24,26 +27,27 @@ use mainstay_operations::{StepContext, Tx};
 use mainstay_rpc::verbs::{EnsureAccounts, RebootstrapCluster, StartNode};
 use mainstay_store as store;
 
-/// Sets the cluster's phase, and adds the database users that come with the data.
+/// Marks the cluster as busy by setting its phase, and adds the database users that come with the
+/// new data. Afterwards `new_users` has only those that the cluster lacked, for [`unmark`].
 pub async fn mark(
     cx: &StepContext<App>,
     tx: &mut Tx,
     cluster: &ClusterId,
-    returning: &mut Vec<DbUser>,
+    new_users: &mut Vec<DbUser>,
     phase: (ClusterStatus, &str),
 ) -> Result<()> {
-    db_users::add(&cx.app, tx, cluster, returning).await?;
+    db_users::add(&cx.app, tx, cluster, new_users).await?;
     set_phase(tx, cluster, Some(phase)).await
 }
 
-/// Undoes [`mark`].
+/// Undoes [`mark`]: takes back the users that it added, and clears the phase.
 pub async fn unmark(
     cx: &StepContext<App>,
     tx: &mut Tx,
     cluster: &ClusterId,
-    returning: &[DbUser],
+    new_users: &[DbUser],
 ) -> Result<()> {
-    db_users::undo_add(&cx.app, tx, cluster, returning).await?;
+    db_users::undo_add(&cx.app, tx, cluster, new_users).await?;
     set_phase(tx, cluster, None).await
 }
 
@@ -52,14 +56,14 @@ pub async fn hold(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     routes::set_mode(cx, topology, &RoutingMode::HoldAndCut).await
 }
 
-/// Notes whether the primary has all writes of each replica, archives the last WAL, and stops all
-/// nodes.
+/// Records in `coverages` whether the primary has all writes of each replica, archives the last
+/// WAL, and stops all nodes.
 pub async fn stop(
     cx: &StepContext<App>,
     topology: &Topology,
     coverages: &mut Coverages,
 ) -> Result<()> {
-    coverages.judge(cx, topology).await?;
+    coverages.record(cx, topology).await?;
     last_wal::archive_and_stop(cx, topology).await
 }
 
@@ -84,8 +88,7 @@ pub async fn begin_history(
     histories::begin(tx, cluster, &cx.operation, replacement, cx.app.now()).await
 }
 
-/// Begins the history of the new data, and lets clients connect to the primary. A cluster that an
-/// abandoned operation had closed is opened again, as it is now known which data is valid.
+/// Begins the history of the new data, and lets clients connect to the primary.
 pub async fn serve_replaced_data(
     cx: &StepContext<App>,
     cluster: &ClusterId,
@@ -94,6 +97,8 @@ pub async fn serve_replaced_data(
     let mut topology = topology::load(&cx.app, cluster).await?;
     let mut tx = cx.app.store.begin_write().await?;
     begin_history(cx, &mut tx, cluster, replacement).await?;
+    // An earlier operation that was abandoned halfway has closed the endpoints, as it was unknown
+    // which data is valid. That is decided now, and only the replicas remain to be rebuilt.
     if topology.cluster.setup.interrupted_by.take().is_some() {
         end_interruption(&mut tx, cluster).await?;
         let phase = (ClusterStatus::Restoring, "the replicas are being rebuilt");

@@ -1,5 +1,5 @@
-//! Rebuilds the replicas after the data of their primary was replaced: their own data has another
-//! history now.
+//! Rebuilds the replicas after the data of their primary was replaced: their own data is still the
+//! old one.
 
 use crate::{
     App,
@@ -53,7 +53,11 @@ pub struct Coverages(BTreeMap<NodeId, Coverage>);
 impl Coverages {
     /// Probes the replicas and records their coverage. Call it just before the nodes are stopped.
     /// What an earlier attempt has found stays.
-    pub(crate) async fn judge(&mut self, cx: &StepContext<App>, topology: &Topology) -> Result<()> {
+    pub(crate) async fn record(
+        &mut self,
+        cx: &StepContext<App>,
+        topology: &Topology,
+    ) -> Result<()> {
         if self.0.is_empty() && topology.replicas().next().is_some() {
             probe::probe_cluster(&cx.app, topology).await?;
             for replica in topology.replicas() {
@@ -66,15 +70,15 @@ impl Coverages {
         Ok(())
     }
 
-    /// Like [`Coverages::judge`], but only in a multi-primary cluster. Call it as soon as clients
+    /// Like [`Coverages::record`], but only in a multi-primary cluster. Call it as soon as clients
     /// are cut off: such nodes can only be judged while they serve, and a stop that is repeated
     /// after a crash finds them stopped.
-    pub(crate) async fn judge_members(
+    pub(crate) async fn record_if_multi_primary(
         &mut self,
         cx: &StepContext<App>,
         topology: &Topology,
     ) -> Result<()> {
-        if topology.cluster.is_multi_primary() { self.judge(cx, topology).await } else { Ok(()) }
+        if topology.cluster.is_multi_primary() { self.record(cx, topology).await } else { Ok(()) }
     }
 
     /// Marks all replicas as covered, because the request has accepted the loss of all present

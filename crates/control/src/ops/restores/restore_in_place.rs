@@ -214,7 +214,7 @@ impl Operation for RestoreInPlace {
             Effect::Hold => {
                 state.away_from.get_or_insert(cx.app.now());
                 replace_steps::hold(cx, &topology).await?;
-                state.coverages.judge_members(cx, &topology).await?;
+                state.coverages.record_if_multi_primary(cx, &topology).await?;
                 routes::require_endpoint_listening(cx, &state.cluster).await
             }
             Effect::Stop => {

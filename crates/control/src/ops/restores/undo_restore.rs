@@ -120,7 +120,7 @@ impl Operation for UndoRestore {
         match step {
             Effect::Hold => {
                 replace_steps::hold(cx, &topology).await?;
-                state.coverages.judge_members(cx, &topology).await
+                state.coverages.record_if_multi_primary(cx, &topology).await
             }
             Effect::Stop => replace_steps::stop(cx, &topology, &mut state.coverages).await,
             Effect::Swap => {

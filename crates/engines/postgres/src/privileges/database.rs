@@ -1,5 +1,12 @@
 //! Builds the statements that set the privileges inside one database. None of them reads a user's
 //! table or runs a user's function.
+//!
+//! [`READ_DATA_ROLE`] gets a grant on each table and schema, unless the owner has revoked it. To
+//! tell a revoked object from a new one, it is *marked* with a grant to [`PG_READ_ALL_DATA`], which
+//! gives that role no new right.
+//!
+//! [`with_revocations`] fills in `{reads}`, `{revoke}`, and the conditions on grants and marks, such
+//! as `{is_marked}`. The functions at the end of this file fill in the other placeholders.
 
 use super::{
     members::{LARGE_OBJECT_WRITER_ROLE, PG_READ_ALL_DATA, READ_DATA_ROLE},
@@ -27,9 +34,9 @@ const SESSION_SETTINGS: &str = "SET lock_timeout = '5s'; SET synchronous_commit 
 
 /// Selects a `GRANT` for each schema `n` and relation `c` that meets a condition, and has neither
 /// its grant nor the [mark of a revocation](super::revocations). A schema gets its grant even if
-/// `PUBLIC` may use it, so that only a `REVOKE` leaves it without one. The schemas in which a
-/// restored table waits for its privileges get none.
-const UNDECIDED: &str = "
+/// `PUBLIC` may use it, so that only a `REVOKE` leaves it without one. The schemas `mainstay_nd_*`,
+/// in which a restored table waits for its privileges, get none. OIDs below 16384 are built in.
+const MISSING_GRANTS: &str = "
 SELECT format('GRANT USAGE ON SCHEMA %s TO {grantee}', n.oid::regnamespace) FROM pg_namespace n
  WHERE {schemas} AND n.nspname !~ '^(pg_|mainstay_nd_|information_schema$)' AND NOT {is_schema_granted} AND NOT {is_schema_marked}
 UNION ALL
@@ -54,14 +61,15 @@ const IS_UNMARKED: &str = "NOT {is_marked}";
 /// only the objects of roles that exist. A failure of that must not fail the user's statement.
 ///
 /// After a `REVOKE`, it marks what has lost its grant, and a failure undoes the `REVOKE`. The server
-/// does not name the objects, so they are recognised by their new rows in the catalogue.
+/// does not name the objects, so they are recognised by their new rows in the catalogue:
+/// `age(xmin) <= 0` holds for those that this transaction, or a later one, has written.
 const ON_COMMAND: &str = "
 DECLARE relations oid[]; schemas oid[]; parents oid[]; statement text; BEGIN
     IF tg_tag = 'REVOKE' THEN
         IF NOT EXISTS (SELECT FROM pg_event_trigger_ddl_commands() WHERE object_type IN ('TABLE', 'SEQUENCE', 'SCHEMA')) THEN RETURN; END IF;
         relations := ARRAY(SELECT oid FROM pg_class WHERE relacl IS NOT NULL AND age(xmin) <= 0);
         schemas := ARRAY(SELECT oid FROM pg_namespace WHERE nspacl IS NOT NULL AND age(xmin) <= 0);
-        FOR statement IN {marks} LOOP EXECUTE statement; END LOOP;
+        FOR statement IN {mark_revoked} LOOP EXECUTE statement; END LOOP;
         FOR statement IN {granted_descendants} LOOP EXECUTE statement; END LOOP;
         {warn}
         RETURN;
@@ -127,6 +135,9 @@ END";
 
 /// Sets who may write large objects. It also updates `pg_init_privs`, as `pg_dump` writes the
 /// privileges of built-in functions that differ from it.
+///
+/// It changes only the functions whose privileges are wrong: `PUBLIC` must be able to run them
+/// unless `{is_limited}`, and `{writers}` always.
 const LARGE_OBJECTS: &str = "
 DECLARE found regprocedure; BEGIN
     FOR found IN
@@ -141,10 +152,10 @@ DECLARE found regprocedure; BEGIN
     END LOOP;
 END";
 
-/// Returns a query for the statements that grant the [`UNDECIDED`] objects to a role. `schemas` is
-/// an SQL condition on `n`, and `relations` one on `c`.
+/// Returns a query for the statements that give a role its [`MISSING_GRANTS`]. `schemas` is an
+/// SQL condition on `n`, and `relations` one on `c`.
 fn grants_query(grantee: &str, schemas: &str, relations: &str) -> String {
-    UNDECIDED
+    MISSING_GRANTS
         .replace("{grantee}", grantee)
         .replace("{schemas}", schemas)
         .replace("{relations}", relations)
@@ -162,7 +173,7 @@ fn trigger_body() -> String {
     let schemas = "n.oid = ANY (schemas)";
     let relations = "c.oid = ANY (relations)";
     let body = ON_COMMAND
-        .replace("{marks}", &grants_query(PG_READ_ALL_DATA, schemas, relations))
+        .replace("{mark_revoked}", &grants_query(PG_READ_ALL_DATA, schemas, relations))
         .replace("{granted_descendants}", &descendants_query(relations, "NOT {is_revoked}"))
         .replace("{warn}", WARN_IF_STILL_READ)
         .replace("{new_descendants}", &descendants_query("c.oid = ANY (parents)", IS_UNMARKED))

@@ -6,6 +6,8 @@ use proptest::{collection::vec, option, prelude::*, sample::subsequence};
 
 const HOUR: i64 = 3_600_000_000;
 const START: i64 = 1_790_000_000_000_000;
+/// The fewest whole hours between two runs that make retention distrust the clock.
+const MIN_LEAP_HOURS: i64 = MAX_CLOCK_JUMP_SECONDS / 3600 + 1;
 
 fn now() -> Time {
     Time::from_micros(START + 1000 * HOUR)
@@ -114,8 +116,8 @@ fn without(all: &[RetentionItem], gone: &HashSet<&BackupId>) -> Vec<RetentionIte
 }
 
 /// The latest by time and ID.
-fn newest<'a>(of: impl Iterator<Item = &'a RetentionItem>) -> Option<&'a RetentionItem> {
-    of.max_by_key(|i| (i.created_at, i.id.clone()))
+fn newest<'a>(items: impl Iterator<Item = &'a RetentionItem>) -> Option<&'a RetentionItem> {
+    items.max_by_key(|i| (i.created_at, i.id.clone()))
 }
 
 proptest! {
@@ -132,7 +134,7 @@ proptest! {
     }
 
     #[test]
-    fn p1_min_keep_good_full_backups_always_remain(all in catalogue(40), min in 0u32..5) {
+    fn min_keep_good_full_backups_always_remain(all in catalogue(40), min in 0u32..5) {
         let plan = planned(&policy(min), &all);
         let going = plan.deleted_ids();
         let full: Vec<_> = all.iter().filter(|i| i.is_full()).collect();
@@ -141,7 +143,7 @@ proptest! {
     }
 
     #[test]
-    fn p2_the_newest_verified_and_the_newest_drilled_are_kept(all in catalogue(40), min in 0u32..3) {
+    fn the_newest_verified_and_the_newest_drilled_are_kept(all in catalogue(40), min in 0u32..3) {
         let plan = planned(&policy(min), &all);
         let kept = plan.kept();
         for wanted in [newest(good(&all)), newest(good(&all).filter(|i| i.drilled))].into_iter().flatten() {
@@ -150,19 +152,24 @@ proptest! {
     }
 
     #[test]
-    fn p3_what_is_not_good_never_counts_and_never_causes_a_deletion(all in catalogue(40)) {
-        let counted: Vec<RetentionItem> = good(&all).cloned().collect();
-        let (with, alone) = (planned(&policy(2), &all), planned(&policy(2), &counted));
-        let (with, alone) = (with.deleted_ids(), alone.deleted_ids());
-        prop_assert!(with.iter().all(|id| alone.contains(id) || counted.iter().all(|i| &i.id != *id)), "something goes for them");
-        // Apart from backups that one of them depends on, they change nothing.
-        for id in alone.difference(&with) {
+    fn backups_that_are_not_good_never_cause_the_deletion_of_a_good_one(all in catalogue(40)) {
+        let only_good: Vec<RetentionItem> = good(&all).cloned().collect();
+        let plan_of_all = planned(&policy(2), &all);
+        let plan_of_good = planned(&policy(2), &only_good);
+        let deleted_of_all = plan_of_all.deleted_ids();
+        let deleted_of_good = plan_of_good.deleted_ids();
+        prop_assert!(
+            deleted_of_all.iter().all(|id| deleted_of_good.contains(id) || only_good.iter().all(|i| &i.id != *id)),
+            "a good backup is deleted because of backups that are not good"
+        );
+        // Backups that are not good keep a good one only if it is the parent of another backup.
+        for id in deleted_of_good.difference(&deleted_of_all) {
             prop_assert!(all.iter().any(|i| i.parent.as_ref() == Some(*id)), "kept because of failures, although no backup needs it");
         }
     }
 
     #[test]
-    fn p4_a_parent_lives_while_any_child_does(all in catalogue(40)) {
+    fn a_parent_lives_while_any_child_does(all in catalogue(40)) {
         let plan = planned(&policy(1), &all);
         let going = plan.deleted_ids();
         for child in all.iter().filter(|i| !going.contains(&i.id)) {
@@ -171,7 +178,7 @@ proptest! {
     }
 
     #[test]
-    fn p4_a_window_keeps_the_base_before_its_start_and_the_log_since(all in catalogue(40), hour in 0i64..1000) {
+    fn a_window_keeps_the_base_before_its_start_and_the_log_since(all in catalogue(40), hour in 0i64..1000) {
         let from = Time::from_micros(START + hour * HOUR);
         let plan = planned(&Policy { window_from: Some(from), ..policy(1) }, &all);
         let kept = plan.kept();
@@ -185,7 +192,7 @@ proptest! {
     }
 
     #[test]
-    fn p4_the_first_base_after_a_gap_stays_while_it_is_in_the_window(all in catalogue(40), hour in 0i64..1000) {
+    fn the_first_base_after_a_gap_stays_while_it_is_in_the_window(all in catalogue(40), hour in 0i64..1000) {
         let from = Time::from_micros(START + hour * HOUR);
         let first_bases = all.iter().filter(|i| i.is_full()).step_by(3).map(|i| i.id.clone()).collect();
         let policy = Policy { window_from: Some(from), first_bases, ..policy(1) };
@@ -195,7 +202,7 @@ proptest! {
     }
 
     #[test]
-    fn p5_pinned_held_and_final_ones_are_never_deleted(all in catalogue(40), held in vec(any::<prop::sample::Index>(), 0..6)) {
+    fn pinned_held_and_final_ones_are_never_deleted(all in catalogue(40), held in vec(any::<prop::sample::Index>(), 0..6)) {
         prop_assume!(!all.is_empty());
         let hold = |n: usize| [Hold::Pinned, Hold::InUse, Hold::Locked(Time(i64::MAX))][n % 3];
         let held: BTreeMap<_, _> = held.iter().enumerate().map(|(n, at)| (at.get(&all).id.clone(), hold(n))).collect();
@@ -207,7 +214,7 @@ proptest! {
     }
 
     #[test]
-    fn p6_what_needs_another_is_no_full_backup(all in catalogue(40)) {
+    fn a_backup_with_a_parent_does_not_count_towards_min_keep(all in catalogue(40)) {
         let plan = planned(&policy(3), &all);
         let going = plan.deleted_ids();
         let mut full: Vec<_> = all.iter().filter(|i| i.status == RetentionStatus::Good && i.parent.is_none()).collect();
@@ -216,7 +223,7 @@ proptest! {
     }
 
     #[test]
-    fn p7_one_more_backup_never_costs_a_newer_one(all in catalogue(30), at in any::<prop::sample::Index>()) {
+    fn one_more_backup_never_causes_the_deletion_of_a_newer_one(all in catalogue(30), at in any::<prop::sample::Index>()) {
         prop_assume!(!all.is_empty());
         let extra = at.get(&all).clone();
         let before = without(&all, &HashSet::from([&extra.id]));
@@ -224,15 +231,14 @@ proptest! {
         let with = planned(&policy(2), &all);
         for id in with.deleted_ids().difference(&alone.deleted_ids()) {
             let item = all.iter().find(|i| &&i.id == id).unwrap();
-            // A chain is deleted with its newest backup, which may be newer than the one it ends
-            // in.
+            // `item` is deleted only because `extra` exists, so it must not be the newer one.
             let newer = (item.created_at, &item.id) > (extra.created_at, &extra.id);
             prop_assert!(!newer, "{:?} costs {:?}", extra, item);
         }
     }
 
     #[test]
-    fn p8_a_clock_that_went_back_or_leapt_deletes_nothing(all in catalogue(40), hours in prop_oneof![-900i64..0, 49i64..900]) {
+    fn a_clock_that_went_back_or_leapt_deletes_nothing(all in catalogue(40), hours in prop_oneof![-900i64..0, MIN_LEAP_HOURS..900]) {
         for last in [Some(now().plus_seconds(-hours * 3600)), None] {
             let plan = plan(&policy(1), &all, &DeletionBlockers::default(), Clock { now: now(), last });
             prop_assert!(plan.delete.is_empty());
@@ -240,16 +246,17 @@ proptest! {
     }
 
     #[test]
-    fn p9_much_at_once_needs_a_yes(all in catalogue(120), min in 0u32..3) {
+    fn deleting_many_backups_at_once_needs_a_confirmation(all in catalogue(120), min in 0u32..3) {
         let plan = planned(&policy(min), &all);
         let going = plan.deleted_ids();
-        let (gone, of) = (good(&all).filter(|i| going.contains(&i.id)).count(), good(&all).count());
-        let much = gone > DeletionLimit::ALWAYS_ALLOWED && gone * 4 > of || gone > DeletionLimit::MAX_UNCONFIRMED;
-        prop_assert_eq!(plan.to_confirm, much.then_some(DeletionLimit { to_delete: gone, total: of }));
+        let gone = good(&all).filter(|i| going.contains(&i.id)).count();
+        let total = good(&all).count();
+        let much = gone > DeletionLimit::ALWAYS_ALLOWED && gone * 4 > total || gone > DeletionLimit::MAX_UNCONFIRMED;
+        prop_assert_eq!(plan.to_confirm, much.then_some(DeletionLimit { to_delete: gone, total }));
     }
 
     #[test]
-    fn p10_what_the_catalogue_does_not_know_suspends_its_repository(all in catalogue(40), which in 0usize..2) {
+    fn nothing_is_deleted_from_a_suspended_storage(all in catalogue(40), which in 0usize..2) {
         let storage = storages()[which].clone();
         let suspended = BTreeMap::from([(storage.clone(), "2 unknown snapshots".to_string())]);
         let plan = plan(&policy(1), &all, &DeletionBlockers { suspended, ..DeletionBlockers::default() }, clock());
@@ -260,7 +267,7 @@ proptest! {
     }
 
     #[test]
-    fn p11_a_plan_carried_out_by_half_is_continued_by_planning_again(all in catalogue(40), done in vec(any::<bool>(), 40)) {
+    fn an_interrupted_plan_is_continued_by_planning_again(all in catalogue(40), done in vec(any::<bool>(), 40)) {
         let whole = planned(&policy(2), &all);
         let half: HashSet<_> = whole.delete.iter().zip(&done).filter(|(_, done)| **done).map(|((id, _), _)| id).collect();
         let rest = planned(&policy(2), &without(&all, &half));
@@ -271,7 +278,7 @@ proptest! {
     }
 
     #[test]
-    fn p12_a_schedule_that_is_off_or_gone_keeps_its_last_for_ever(all in catalogue(40), min in 0u32..4, years in 0i64..100, forgotten in any::<bool>()) {
+    fn a_schedule_that_is_off_or_gone_keeps_its_last_for_ever(all in catalogue(40), min in 0u32..4, years in 0i64..100, forgotten in any::<bool>()) {
         let far = now().plus_days(years * 365);
         let mut policy = policy(min);
         if forgotten {
@@ -291,7 +298,7 @@ proptest! {
     }
 
     #[test]
-    fn p13_the_parts_of_a_group_backup_stay_or_go_together(
+    fn the_parts_of_a_group_backup_stay_or_go_together(
         all in vec(catalogue(20), 2..4),
         parts in vec(vec(any::<prop::sample::Index>(), 3), 0..8),
         held in vec((0usize..3, any::<prop::sample::Index>()), 0..3),
@@ -306,44 +313,45 @@ proptest! {
                 pins[cluster].held.insert(item.id.clone(), Hold::Pinned);
             }
         }
-        let asked: Vec<RetentionInput> =
+        let inputs: Vec<RetentionInput> =
             (0..all.len()).map(|n| RetentionInput { policy: &policies[n], catalogue: &all[n], pins: &pins[n], confirmed }).collect();
-        let plans = plan_clusters(&asked, clock());
-        let alone: Vec<RetentionPlan> = asked.iter().map(|a| plan(a.policy, a.catalogue, a.pins, clock())).collect();
+        let plans = plan_clusters(&inputs, clock());
+        let alone: Vec<RetentionPlan> = inputs.iter().map(|a| plan(a.policy, a.catalogue, a.pins, clock())).collect();
         for (plan, alone) in plans.iter().zip(&alone) {
             // Everything that a cluster alone would keep is kept.
             prop_assert!(plan.deleted_ids().is_subset(&alone.deleted_ids()));
         }
         for group in &groups {
-            let (mut of, mut needed) = (vec![], false);
+            let mut members = vec![];
+            let mut is_needed = false;
             for (items, plan) in all.iter().zip(&plans) {
-                let waits = plan.to_confirm.is_some() && !confirmed;
+                let awaits_confirmation = plan.to_confirm.is_some() && !confirmed;
                 for item in items.iter().filter(|i| i.group.as_ref() == Some(group)) {
-                    let why = plan.keep.iter().find(|(id, _)| id == &item.id).map(|(_, why)| why);
-                    of.push((item.status, why, waits));
+                    let keep_reason = plan.keep.iter().find(|(id, _)| id == &item.id).map(|(_, keep_reason)| keep_reason);
+                    members.push((item.status, keep_reason, awaits_confirmation));
                     let kept = |id: &BackupId| plan.keep.iter().any(|(kept, _)| kept == id);
-                    needed |= items.iter().any(|i| i.parent.as_ref() == Some(&item.id) && kept(&i.id));
+                    is_needed |= items.iter().any(|i| i.parent.as_ref() == Some(&item.id) && kept(&i.id));
                 }
             }
             // No member's backup is deleted while another one stays, even if only until a user has
             // confirmed.
-            let stays = of.iter().any(|(status, why, waits)| *status != RetentionStatus::Leaving && (why.is_some() || *waits));
-            prop_assert!(!stays || of.iter().all(|(_, why, _)| why.is_some()), "{of:?}");
+            let stays = members.iter().any(|(status, keep_reason, awaits_confirmation)| *status != RetentionStatus::Leaving && (keep_reason.is_some() || *awaits_confirmation));
+            prop_assert!(!stays || members.iter().all(|(_, keep_reason, _)| keep_reason.is_some()), "{members:?}");
             // At least one of them has its own reason to stay, or a kept backup depends on it.
-            let own = of.iter().any(|(status, why, _)| *status != RetentionStatus::Leaving && !matches!(why, None | Some(KeepReason::PartOf(_))));
-            prop_assert!(!stays || own || needed || !confirmed, "{of:?}");
+            let has_own_reason = members.iter().any(|(status, keep_reason, _)| *status != RetentionStatus::Leaving && !matches!(keep_reason, None | Some(KeepReason::PartOf(_))));
+            prop_assert!(!stays || has_own_reason || is_needed || !confirmed, "{members:?}");
         }
         if confirmed {
             // If the plan was carried out in one cluster only, planning again does the rest.
             let gone = plans[0].deleted_ids();
-            let lost: HashSet<_> = all[0].iter().filter(|i| gone.contains(&i.id)).filter_map(|i| i.group.clone()).collect();
+            let broken_groups: HashSet<_> = all[0].iter().filter(|i| gone.contains(&i.id)).filter_map(|i| i.group.clone()).collect();
             let mut rest = all.clone();
             rest[0] = without(&all[0], &gone);
             for item in rest.iter_mut().flatten() {
-                item.group = item.group.take().filter(|g| !lost.contains(g));
+                item.group = item.group.take().filter(|g| !broken_groups.contains(g));
             }
-            let again: Vec<RetentionInput> = asked.iter().zip(&rest).map(|(a, rest)| RetentionInput { catalogue: rest, ..a.clone() }).collect();
-            for (n, (plan, before)) in plan_clusters(&again, clock()).iter().zip(&plans).enumerate() {
+            let next_inputs: Vec<RetentionInput> = inputs.iter().zip(&rest).map(|(a, rest)| RetentionInput { catalogue: rest, ..a.clone() }).collect();
+            for (n, (plan, before)) in plan_clusters(&next_inputs, clock()).iter().zip(&plans).enumerate() {
                 let wanted: HashSet<_> = before.deleted_ids().into_iter().filter(|id| rest[n].iter().any(|i| &i.id == *id)).collect();
                 prop_assert_eq!(plan.deleted_ids(), wanted);
             }

@@ -108,7 +108,7 @@ impl Operation for ConvertToShards {
                 call_agent(cx, PrepareConversion { plan: topology.primary_plan()? }).await.map(drop)
             }
             Effect::Stop => {
-                state.coverages.judge(cx, &topology).await?;
+                state.coverages.record(cx, &topology).await?;
                 node_steps::stop_nodes(cx, topology.replicas_first()).await
             }
             Effect::Start => {
