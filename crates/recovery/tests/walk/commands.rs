@@ -22,7 +22,7 @@ use mainstay_model::{OperationId, ProjectId, Result, cluster::Cluster};
 use mainstay_store::{self as store, storages::StorageRow};
 use mainstay_testkit::machine_loss::{Change, Target};
 use mainstay_world::{
-    ControlPlane, change_password, cluster_request, dto, kept_backup, project, test_actor,
+    ControlPlane, change_password, cluster_request, kept_backup, project, test_actor,
 };
 use tokio_util::sync::CancellationToken;
 

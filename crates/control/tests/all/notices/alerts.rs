@@ -12,7 +12,7 @@ use mainstay_model::{
     ScheduleId,
     alert::{Alert, AlertCondition, AlertKind},
     cluster::Cluster,
-    schedule::{RunStatus, ScheduleRun, Timing},
+    schedule::{RunStatus, ScheduleRun},
 };
 use mainstay_store::{self as store, Paging, alerts::AlertFilter};
 use mainstay_world::{World, call};
@@ -85,11 +85,14 @@ async fn a_condition_is_one_alert_however_often_it_is_seen() {
     assert_eq!(delivered_kinds(&world, &control, "ops").await, [NotificationKind::StorageUnwell]);
     let acknowledge = async || {
         let call = call(&control.app).await.unwrap();
-        requests::monitoring::alerts::acknowledge_alert(call, open[0].id.to_string()).await.unwrap()
+        requests::monitoring::alerts::acknowledge_alert(call, open[0].id.to_string())
+            .await
+            .unwrap();
+        all(&control.app, Some(true)).await.remove(0)
     };
     let seen = acknowledge().await;
     assert_eq!(seen.acknowledged_by.as_deref(), Some("token:test"));
-    assert_eq!(serde_json::json!(acknowledge().await), serde_json::json!(seen));
+    assert_eq!(acknowledge().await, seen);
     services::monitoring::alerts::settle(
         &control.app,
         &kinds,
