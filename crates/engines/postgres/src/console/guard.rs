@@ -2,6 +2,7 @@
 //! recognised by their keywords. This only gives a better error, which names the `mainstay` command
 //! to use: the server's privileges are the security boundary.
 
+use super::split::Splitter;
 use crate::access::{ADMIN, REPLICATION};
 
 pub(super) struct SqlGuardContext {
@@ -119,55 +120,15 @@ fn changes_login(rest: &[&str]) -> bool {
 fn words(statement: &str) -> Vec<String> {
     /// The keywords that matter are within this many words.
     const MAX_WORDS: usize = 400;
-    let mut words = Vec::new();
-    let mut chars = statement.chars().peekable();
-    while let Some(c) = chars.next() {
-        match c {
-            '\'' => skip_to(&mut chars, '\''),
-            '"' => words.push(chars.by_ref().take_while(|c| *c != '"').collect()),
-            '-' if chars.peek() == Some(&'-') => skip_to(&mut chars, '\n'),
-            '/' if chars.peek() == Some(&'*') => skip_comment(&mut chars),
-            c if c.is_alphanumeric() || c == '_' => {
-                let mut word = c.to_lowercase().to_string();
-                while let Some(next) = chars.next_if(|c| c.is_alphanumeric() || *c == '_') {
-                    word.extend(next.to_lowercase());
-                }
-                words.push(word);
-            }
-            _ => {}
+    let to_word = |token: &str| match token.strip_prefix('"') {
+        Some(quoted) => quoted.strip_suffix('"').map(|name| name.replace("\"\"", "\"")),
+        None => {
+            let is_word = token.starts_with(|c: char| c.is_alphanumeric() || c == '_');
+            (is_word && !token.ends_with('\'')).then(|| token.to_lowercase())
         }
-        if words.len() >= MAX_WORDS {
-            break;
-        }
-    }
-    words
-}
-
-fn skip_to(chars: &mut impl Iterator<Item = char>, end: char) {
-    chars.find(|c| *c == end);
-}
-
-/// Skips a block comment whose opening `/` has been read. Such comments can be nested.
-fn skip_comment(chars: &mut impl Iterator<Item = char>) {
-    let mut depth = 1;
-    let mut previous = ' ';
-    chars.next();
-    for c in chars {
-        match (previous, c) {
-            ('/', '*') => {
-                depth += 1;
-                previous = ' ';
-            }
-            ('*', '/') => {
-                depth -= 1;
-                previous = ' ';
-            }
-            _ => previous = c,
-        }
-        if depth == 0 {
-            return;
-        }
-    }
+    };
+    let tokens = Splitter::default().tokens(statement);
+    tokens.filter_map(|range| to_word(&statement[range])).take(MAX_WORDS).collect()
 }
 
 #[cfg(test)]
@@ -189,6 +150,7 @@ mod tests {
             "DROP DATABASE d;",
             "TRUNCATE t;",
             "DELETE FROM t;",
+            "DELETE FROM t RETURNING $$ where $$, E'\\' where';",
         ] {
             assert!(is_destructive(destructive), "{destructive}");
         }

@@ -9,6 +9,7 @@ use crate::{
     analysis::statement::tokens,
     config::first_two_values,
     connect::{Session, literal},
+    split::without_comments,
 };
 use mainstay_drivers::Result;
 use mainstay_engine_support::{analysis::tokens::is_any, tables::Table};
@@ -26,8 +27,11 @@ pub(super) struct Trigger {
 impl Trigger {
     /// Whether its body has a statement that can write, and does not look at [`RESTORE_VARIABLE`].
     pub fn may_write(&self) -> bool {
+        let statements = without_comments(&self.body);
         let mut words = vec![""];
-        words.extend(tokens(&self.body));
+        words.extend(
+            statements.iter().flat_map(|statement| tokens(statement).into_iter().chain([";"])),
+        );
         words.push("");
         // The same words are in `FOR UPDATE`, `NEW.delete` and the function `REPLACE(…)`.
         let is_statement = |three: &[&str]| {
@@ -93,6 +97,7 @@ mod tests {
             ("BEGIN IF NEW.n > 1 THEN CALL note(NEW.n); END IF; END", true),
             ("IF @mainstay_restore IS NULL THEN UPDATE stock SET n = n - 1; END IF", false),
             ("SET NEW.name = REPLACE(NEW.name, 'delete it', NEW.update) /* INSERT it */", false),
+            ("BEGIN -- keep a log\n INSERT INTO log VALUES (1); END", true),
             ("SELECT n INTO @n FROM stock FOR UPDATE", false),
         ] {
             let trigger = Trigger { name: "t".into(), body: body.into() };
