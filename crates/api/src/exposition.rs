@@ -20,6 +20,7 @@ use axum::{
 use families::{Families, Labels};
 use mainstay_control::requests::{
     clusters::{self, ClusterView},
+    hosts,
     people::projects,
 };
 use mainstay_model::{
@@ -106,7 +107,7 @@ fn add_tasks(shared: &ApiState, families: &mut Families) {
 /// Adds the series of a project's clusters, storages, open alerts and stuck operations.
 async fn add_project(shared: &ApiState, project: &Project, families: &mut Families) -> Result<()> {
     let project_labels = || vec![("project", project.name.to_string())];
-    let hosts = clusters::view::all_hosts(&shared.app).await;
+    let hosts = hosts::all(&shared.app).await?;
     let mut paging = Paging { limit: PAGE_SIZE, cursor: None };
     loop {
         let page = clusters::list(&shared.app, &project.id, false, &paging).await?;

@@ -22,6 +22,8 @@ pub mod shutdown;
 pub mod upgrade;
 mod view;
 
+pub use crate::services::hosts::all;
+
 use crate::{
     App,
     app::agents::HostNetwork,

@@ -9,7 +9,7 @@ use mainstay_control::{
 };
 use mainstay_model::{OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;
-use mainstay_world::{ControlPlane, World, call, cluster, start, test_actor, topology};
+use mainstay_world::{ControlPlane, World, call, start, test_actor, topology};
 
 const MEMORY_BYTES: u64 = 512 << 20;
 
