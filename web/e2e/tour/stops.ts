@@ -349,6 +349,6 @@ export const LAST_DIALOGS: Stop[] = [
     'sign-in-again',
     'clusters',
     (page) =>
-      page.evaluate(() => new BroadcastChannel('mainstay-session').postMessage({ what: 'out' })),
+      page.evaluate(() => new BroadcastChannel('mainstay-session').postMessage({ event: 'out' })),
   ],
 ];
