@@ -64,7 +64,7 @@ verbs! {
         /// The nodes of a cold backup, which are read instead of `plan`. For the first host only.
         #[serde(default)] cold: Option<ColdSources>,
     } -> Vec<Result<StoredSnapshot, Error>> where on plan.id, using capture_repositories;
-    /// Lets the primary write a checkpoint if a replica's backup would hold much log without one.
+    /// Makes the primary write a checkpoint if a replica's backup would otherwise hold much WAL.
     /// Returns the position after that checkpoint.
     ShortenReplicaBackup { plan: NodePlan } -> Option<WalPosition> where on plan.id;
     /// Fails unless the node's data can be part of a cold backup, and returns its size. With

@@ -1,4 +1,8 @@
 //! Verbs for promotions and failover.
+//!
+//! A cluster's *leader key* is its record in etcd. It names the primary, and the *candidates*: the
+//! replicas that may take over. A *rewind* turns a former primary into a replica by copying only
+//! what differs. Its data is then marked as unverified until its pages have been checked.
 
 use super::{Done, EtcdHealth, GroupBarrier, Verb};
 use mainstay_drivers::{
@@ -47,10 +51,11 @@ verbs! {
     /// its data. The reply has the same meaning as that of `RewindNode`.
     StartRewound { plan: NodePlan, aside: String } -> RebuildResult where on plan.id;
     /// Reads the pages of a rewound node for some seconds, beginning at `from`. The reply is `None`
-    /// if its data is not marked. A host without this verb reads all pages in `RewindNode`.
+    /// if its data is not marked as unverified. A host without this verb reads all pages in
+    /// `RewindNode`.
     ScanPages { plan: NodePlan, from: ScanPosition } -> Option<PageScan> where on plan.id;
-    /// Compares what `ScanPages` found on another node with the pages of this one. With
-    /// `may_flush`, the node writes a checkpoint if this is needed for a decision.
+    /// Compares the pages that `ScanPages` could not judge on another node (`doubts`) with those of
+    /// this node. With `may_flush`, the node writes a checkpoint if this is needed for a decision.
     ComparePages { plan: NodePlan, doubts: PageDoubts, may_flush: bool } -> PageComparison where on plan.id;
     /// Removes the mark of a rewind from the node's data directory.
     MarkVerified { plan: NodePlan } -> Done where on plan.id;
@@ -80,9 +85,9 @@ verbs! {
     /// Asks a failover candidate to take part in no takeover for one more lease, and returns
     /// whether it agrees. Sent by the primary's agent while it cannot reach etcd.
     DeferTakeover as "Promise" { node: NodeId, epoch: u64 } -> bool;
-    /// Lets the node acknowledge the writes of `primary` at `address`, or ends that without a
-    /// `grant`. A grant is the ticket of the last answer. Sent by the agent of a primary that cannot
-    /// name its replicas.
+    /// With a `grant`, lets the node acknowledge the writes of `primary` at `address`; without one,
+    /// ends that. `grant` is the `ticket` of the node's last reply. Sent by the agent of a primary
+    /// whose engine cannot be told which replicas' acknowledgements count.
     PollReplica { node: NodeId, primary: NodeId, address: SocketAddr, grant: Option<u64> } -> PolledReplica;
     /// Cuts the node off from `primary`, and returns its final position. Sent by the agent that
     /// chooses the new primary.
@@ -102,6 +107,8 @@ verbs! {
 pub struct PolledReplica {
     /// The replica's position in bytes, if it is connected to that primary and could take over.
     pub received: Option<u64>,
+    /// Whether the replica acknowledges the primary's writes now.
     pub acknowledges: bool,
+    /// The value for the next `grant`. It rises when a grant ends, so that a late one is ignored.
     pub ticket: u64,
 }

@@ -1,5 +1,16 @@
-//! Verbs for migrations. Hosts before protocol 6 ignore `options`, so the caller must not send
-//! them any but the default.
+//! Verbs for migrations. A migration imports an external database (`source`) or an uploaded dump
+//! into a cluster. `plan` describes the cluster's primary, which receives the data.
+//!
+//! A one-time copy of a source is `StopSourceWrites`, `CopySource` and `CompareSource`. A live
+//! migration replicates while the source takes writes: `FollowSource`, `VerifySource`,
+//! `CutOverSource` and `CompareSource`.
+//!
+//! Two arguments are opaque texts that the caller only hands back. `before` is the source's
+//! original state, such as whether it was read-only, so that it can be put back. It is the
+//! `source_state` in the reply of `CheckMigration`. `mark` records the point at which the source
+//! stopped taking writes, so that later writes are detected.
+//!
+//! Hosts before protocol 6 ignore `options`, so the caller must send them only the default options.
 
 use super::{Done, Verb};
 use mainstay_drivers::{
@@ -19,7 +30,7 @@ pub struct MigrationSurvey {
     /// Whether the engine supports [`TryDefinitions`]. `None` from a host that is too old for it.
     #[serde(default)]
     pub has_trial: Option<bool>,
-    /// Whether the cluster can serve its other databases while a further one is filled.
+    /// Whether the cluster can serve its other databases during a migration into a new one.
     #[serde(default)]
     pub keeps_serving: bool,
     /// Whether the data goes into a database with the name of the source's by default.
@@ -45,11 +56,10 @@ verbs! {
     StoreDump { cluster: ClusterId, offset: u64, #[serde(with = "mainstay_model::console::base64_text")] data: Vec<u8> } -> Done;
     /// Deletes the dump file that was uploaded for the cluster's migration.
     DropDump { cluster: ClusterId } -> Done;
-    /// Makes the external database that is being migrated read-only. Returns a marker with which
+    /// Makes the external database that is being migrated read-only. Returns the `mark` with which
     /// `CompareSource` detects later writes.
     StopSourceWrites { plan: NodePlan, source: SourceDatabase, #[serde(default)] options: MigrationOptions } -> String where on plan.id;
-    /// Makes the migration's source database writable again. `before` is its original state, from
-    /// `CheckMigration`.
+    /// Makes the migration's source database writable again.
     AllowSourceWrites { plan: NodePlan, source: SourceDatabase, before: Option<String>, #[serde(default)] options: MigrationOptions } -> Done where on plan.id;
     /// Copies the external database `source`, or with `None` the uploaded dump, into the cluster's
     /// database. Returns one sentence for each thing that was left out.
@@ -59,10 +69,12 @@ verbs! {
     /// Deletes all data in the cluster's database.
     EmptyDatabase { plan: NodePlan, #[serde(default)] options: MigrationOptions } -> Done where on plan.id;
     /// Fails if the cluster's data differs from the external database `source`, or if that was
-    /// written to since `StopSourceWrites` or `CutOverSource` returned `mark`.
+    /// written to since `StopSourceWrites` or `CutOverSource` returned `mark`. `quickly` shortens
+    /// the comparison in a cutover, when applications wait and `VerifySource` has just compared the
+    /// content. `before` goes into the reply's command that makes the source writable by hand.
     CompareSource { plan: NodePlan, source: SourceDatabase, mark: String, quickly: bool, before: Option<String>, #[serde(default)] options: MigrationOptions } -> MigrationComparison where on plan.id;
-    /// Moves the messages out of `source` into the cluster. `mark` is from `StopSourceWrites`. Only
-    /// a host whose `CheckMigration` asked for it gets this verb.
+    /// Moves the data that cannot be copied, such as messages, from `source` to the cluster. Sent
+    /// after `CompareSource`, and only if the reply of `CheckMigration` has `drains_source` set.
     DrainSource { plan: NodePlan, source: SourceDatabase, mark: String, #[serde(default)] options: MigrationOptions } -> MigratedData where on plan.id;
     /// Starts a live migration: copies the external database like `CopySource`, and then replicates
     /// its changes. The replication objects that this creates on both sides are called `name`.

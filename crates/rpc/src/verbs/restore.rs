@@ -65,8 +65,8 @@ verbs! {
     /// a backup. Returns the part's row count, if the backup's metadata has it. With `replays`, the
     /// data is that of a point in time after the backup.
     CheckExtract as "CheckPart" { target: NodePlan, facts: BackupMetadata, part: ExtractSpec, #[serde(default)] replays: bool } -> Option<u64> where on target.id;
-    /// Like `restore`, on a temporary node, but only with the files that `subset` needs. If the
-    /// reply is `Full`, nothing was restored, and the caller has to send `restore` itself.
+    /// Performs the verb `restore` on a temporary node, with only the files that `subset` needs. If
+    /// the reply is `Full`, nothing was restored, and the caller has to send `restore` by itself.
     StagePartialRestore as "RestorePart" { restore: StageRestore, subset: RestoreSubset } -> RestoredFiles where on restore.plan.id, using partial_repositories;
     /// Copies a table, keys or a database (`part`) from the data that `StageRestore` staged in
     /// `label` to `target`, under the staging name `part.stage`.
