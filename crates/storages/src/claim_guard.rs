@@ -257,6 +257,7 @@ impl Storages for ClaimGuard {
     /// Lists the claims only of a storage that is in use, not of one that is being added or tested.
     async fn check(&self, spec: &StorageSpec) -> Result<StorageReport> {
         if self.check_times(spec).started_at.is_some() {
+            // A higher claim is remembered, and fails below. Other errors are left to the check.
             let _ = tokio::time::timeout(
                 HEALTH_CHECK_WAIT,
                 self.require_highest_claim(spec, MAX_LISTING_AGE),

@@ -285,6 +285,7 @@ fn chunker_params(chunking: Chunking) -> String {
             let average_bits = bytes.max(1 << 14).ilog2().min(21);
             format!("{},{},{average_bits},4095", average_bits - 1, average_bits + 2)
         }
+        // Borg's default: chunks of 2^19 to 2^23 bytes, 2^21 on average, and a hash window of 4095.
         _ => "19,23,21,4095".into(),
     }
 }
@@ -371,6 +372,7 @@ impl<'a> BorgFeeder<'a> {
     fn feed_entry(&mut self, entry: SourceEntry) -> Result<()> {
         let path = entry.path;
         let mode = entry.mode & 0o7777;
+        // Refuse a path that Borg cannot take unchanged.
         path_text(&path)?;
         let (kind, sha256) = match entry.kind {
             SourceEntryKind::Dir => {

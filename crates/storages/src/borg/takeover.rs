@@ -6,7 +6,7 @@
 //! repository. So reads only bypass a lock, and a write breaks it only if all this holds:
 //!
 //! - This Mainstay took over within the last day, and has not had the repository's lock since.
-//! - Its claim is in the storage, so the other one stops if it still runs.
+//! - Its claim (a fencing token) is in the storage, so the other one stops if it still runs.
 //! - The lock has stayed for longer than the other one needs to see the claim and stop.
 
 use super::address::Address;

@@ -93,7 +93,8 @@ impl Repo {
     /// Returns the directory on this host for this repository's markers, if there is a state
     /// directory.
     fn local_dir(&self) -> Option<PathBuf> {
-        // A past view has its own markers: an old version of an overwritten pack may be good.
+        // A view of the bucket at an earlier time has its own markers: an old version of an
+        // overwritten pack may be good.
         let view = if self.objects.is_past_view() { "-past" } else { "" };
         let name =
             format!("{}{view}", hex::encode(&hash(self.objects.location().as_bytes())[..16]));

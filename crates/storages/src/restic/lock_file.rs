@@ -11,8 +11,10 @@ pub const STALE_AFTER: SignedDuration = SignedDuration::from_mins(30);
 /// Identifies the Mainstay that holds a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
-    /// Stays the same after a restart. Each host has its own, and only one process at a time has it.
+    /// A random ID that stays the same after a restart. Each host has its own, and only one process
+    /// at a time uses it.
     installation: String,
+    /// A random ID that is new at each start.
     process: String,
     /// `None` in a process that does not lead, and in the locks of releases before 0.5.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -24,7 +26,9 @@ pub struct Owner {
 pub struct Rank {
     /// The same on all standbys, and after a recovery. Only ranks of one family are compared.
     pub family: String,
+    /// A fencing token. It rises when a control plane replaces another one, as in a recovery.
     pub claim: i64,
+    /// The term of the leader's lease. It rises when another of the standbys begins to lead.
     pub term: i64,
 }
 

@@ -31,8 +31,8 @@ pub struct NeededBlobs {
 
 impl NeededBlobs {
     /// Walks the trees of all snapshots in `records`, and keeps one good copy of each blob that
-    /// they use. If a snapshot or a tree is unreadable, all blobs of unmarked packs count as
-    /// needed.
+    /// they use. If a snapshot or a tree is unreadable, all blobs count as needed, except in packs
+    /// that are marked for deletion.
     pub fn find(
         blobs: &Blobs,
         records: &SnapshotFiles,

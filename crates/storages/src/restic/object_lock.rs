@@ -1,6 +1,7 @@
 //! Applies object lock to a snapshot, if the storage supports it. Every object needed to read the
-//! snapshot is locked, and its record last, so a locked record implies locked data. Objects that later
-//! take the place of locked ones get their locks: key files, merged index files, rewritten packs.
+//! snapshot is locked, and its record (the snapshot file) last, so a locked record implies locked
+//! data. Objects that later take the place of locked ones get their locks: key files, merged index
+//! files, rewritten packs.
 
 use super::{
     blobs::Blobs,
@@ -62,8 +63,9 @@ fn lock_objects(repo: &Repo, to_lock: Vec<(FileType, Id)>, until: Timestamp) -> 
     Workers::new(CONCURRENCY, CONCURRENCY, lock)?.for_each(to_lock, Ok)
 }
 
-/// The time of a storage in which something is locked.
+/// The state of a repository in which something is still locked.
 struct Locked {
+    /// The current time by the storage's clock.
     now: Timestamp,
     /// The end of the longest lock. The config has it, as every snapshot needs that.
     longest: Timestamp,

@@ -59,8 +59,8 @@ use std::{
 
 /// How long another process may delay a backup.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3600);
-/// The uploads that tasks repeat. A long wait would raise no alert, and would delay other storages,
-/// so they fail soon.
+/// The kinds of snapshots that background tasks upload again after a failure. They wait only
+/// briefly for a lock: a long wait would raise no alert, and would delay other storages.
 const REPEATED_KINDS: [&str; 4] = [WAL_KIND, CONTROL_PLANE_KIND, BUILD_KIND, TEST_RESULTS_KIND];
 const LOCK_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// A backup that wrote more index files than this is verified with a newly read index. Entries that
@@ -107,7 +107,7 @@ pub fn put(
         let packer = Packer::new(repo, &uploader)?;
         let contents = store(blobs.clone(), base_tree, packer, label, source, progress, &tracker)?;
         let written = uploader.written().clone();
-        // A stalled thread on the spare processor may still hold a reference.
+        // A stalled worker thread (see `workers`) may still hold a reference.
         let index = Arc::into_inner(blobs).map(|blobs| blobs.index);
         // An index that has too many files to add is freed here, before a new one is read.
         let index = index.filter(|_| written.indexes.len() <= MAX_ADDED_INDEX_FILES);

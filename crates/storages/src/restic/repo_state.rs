@@ -36,7 +36,8 @@ pub struct RepoState {
     pub(super) damage: Mutex<Damage>,
     /// A cache of the lock files that were written or read. They never change.
     pub(super) lock_files: Mutex<HashMap<Id, LockFile>>,
-    /// When a lock of a replaced control plane was first seen. This one's claim was written before.
+    /// When a lock of a replaced control plane was first seen. The claim (fencing token) that makes
+    /// it stop was already in the storage then, so its time to stop is counted from here.
     pub(super) replaced_lock_seen_at: OnceLock<Instant>,
     /// Whether the storage refuses to delete lock files, so that no more are written.
     pub(super) cannot_remove_locks: AtomicBool,

@@ -5,9 +5,13 @@
 //! snapshot references yet. The owner refreshes its lock every few minutes. A lock is stale after
 //! half an hour, or if its process ran on this host and is gone.
 //!
-//! Mainstay's locks name their owner, so that those of a killed process or of a lost leader are
-//! recognised at once. Their host name has a suffix, so that restic does not take the pid for a
-//! local one and send it a signal to see whether it is alive.
+//! Mainstay's locks name their owner, so that those of a killed process, or of a control plane
+//! that no longer leads, are recognised at once. Their host name has a suffix, so that restic does
+//! not take the pid for a local one and send it a signal to see whether it is alive.
+//!
+//! A control plane that replaces another one, as after a disaster recovery, writes a higher *claim*
+//! (a fencing token) to each storage. The old one stops when it sees that claim. It may still be
+//! writing until then, so its locks are deleted only after a grace period.
 
 use super::{
     crypto::{Cipher, object_id},
@@ -32,8 +36,8 @@ use std::{
 pub const LOCKED: ErrorCode = ErrorCode::RepositoryInUse;
 /// How often a lock is refreshed, as in restic.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5 * 60);
-/// How long a replaced control plane may need to see the higher claim and stop. A busy one checks
-/// for claims at least every 75 seconds.
+/// How long a replaced control plane may need to see its successor's claim and stop. A busy one
+/// checks for claims at least every 75 seconds.
 const REPLACED_GRACE: Duration = Duration::from_secs(3 * 60);
 /// A lock file this old is not even read.
 const IGNORE_AFTER: Duration = Duration::from_secs(24 * 3600);
@@ -59,6 +63,7 @@ fn find_conflict(repo: &Repo, exclusive: bool) -> Result<Option<String>> {
             continue;
         }
         let Some(file) = read_lock_file(repo, &object)? else { continue };
+        // The grace period starts when a lock of a replaced control plane is first seen.
         let has_replaced_stopped = || {
             repo.state.replaced_lock_seen_at.get_or_init(Instant::now).elapsed() >= REPLACED_GRACE
         };

@@ -98,7 +98,8 @@ pub fn check_structure(
         stats = attempt(blobs);
     }
     // Object lock keeps a snapshot's packs, but not the index files that were merged or pruned
-    // later. A past view cannot be repaired, so its unindexed packs count as sound.
+    // later. A view of the bucket at an earlier time cannot be repaired, so its unindexed packs
+    // count as sound.
     if repo.objects.is_past_view()
         && blobs.index.scope != Scope::Everything
         && stats.as_ref().is_err_and(|e| e.kind == ErrorKind::Integrity)

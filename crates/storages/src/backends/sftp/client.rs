@@ -341,6 +341,7 @@ pub fn status_of(error: &SftpError) -> Option<SftpStatus> {
         1 => SftpStatus::EndOfFile,
         2 => SftpStatus::NoSuchFile,
         3 => SftpStatus::PermissionDenied,
+        // SSH_FX_NO_CONNECTION and SSH_FX_CONNECTION_LOST.
         6 | 7 => SftpStatus::NoConnection,
         _ => SftpStatus::Other,
     })
