@@ -47,9 +47,9 @@ pub fn other_databases_check(keeps_serving: bool) -> MigrationCheck {
     }
 }
 
-/// Whether the source can be read for a trial of its definitions, in spite of these checks. Other
-/// obstacles do not prevent the trial, so that all are listed at once. `is_reached` says whether
-/// the checks could read the source.
+/// Whether the source's definitions (its schema) can be loaded into a scratch server as a trial.
+/// A failed check prevents that only if it is about the tools or the dump, or if the source could
+/// not be read (`is_reached`). So the user learns of all obstacles at once.
 pub fn can_try_definitions(checks: &[MigrationCheck], is_reached: bool) -> bool {
     let mut stops = checks.iter().filter(|check| check.result >= MigrationCheckResult::Stop);
     !stops.any(|check| !is_reached || [TOOLS_CHECK, DUMP_CHECK].contains(&check.name.as_str()))

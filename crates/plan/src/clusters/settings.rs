@@ -12,7 +12,7 @@ use mainstay_model::{
 };
 use std::{collections::BTreeMap, net::IpAddr};
 
-/// The maximum length of a text that is any single line, in characters.
+/// The maximum length, in characters, of a value that may be any single line of text.
 const MAX_LINE: usize = 4000;
 
 /// Like [`normalize`], for an engine whose entry has all its parameters.
@@ -57,6 +57,7 @@ pub fn require_units(
             }
             _ => return None,
         };
+        // The number clearly means bytes or milliseconds if it is too large for the engine's unit.
         let is_clearly_plain = in_own_unit > max && number >= unit;
         let is_stored = stored.get(name).is_some_and(|stored| stored == value.trim());
         let message = format!(
@@ -124,7 +125,8 @@ pub fn assumed_units(parameters: &[Parameter], settings: &BTreeMap<String, Strin
     settings.iter().filter_map(assumed).collect()
 }
 
-/// Says why a name that is not in the catalogue cannot be set, or else what else may be meant.
+/// The error for a name that is not in the catalogue. Its hint says why the parameter cannot be
+/// set, or suggests a similar name.
 fn refusal(catalogue: &ParameterCatalogue, name: &str) -> Error {
     let names = catalogue.parameters.iter().map(|p| p.name.as_str());
     let closest = closest_name(name, names).map(|closest| format!("did you mean {closest}?"));
@@ -142,7 +144,7 @@ fn refusal(catalogue: &ParameterCatalogue, name: &str) -> Error {
 fn validate_value(parameter: &Parameter, value: &str) -> Result<String> {
     let name = &parameter.name;
     let field = format!("settings.{}", sanitize(name));
-    // An application's value may be a secret.
+    // A custom parameter belongs to the application, and its value may be a secret.
     let shown = if parameter.custom { "…".into() } else { sanitize(value) };
     let invalid_value = || {
         let detail = if parameter.description.is_empty() {

@@ -67,8 +67,8 @@ impl UrlForms {
 }
 
 /// Builds the forms of an engine. If TLS is required, the usual form is the verified one, or else
-/// the one that encrypts without verifying. The latter comes first if TLS is only the default, and
-/// the verified form needs a file.
+/// the one that encrypts without verifying. That order is reversed if the verified form needs the
+/// CA certificate in a file, and no user has asked for TLS: such a user has not saved that file.
 fn choose(properties: &EngineProperties, setup: &ClusterSetup, ca: Option<&str>) -> UrlForms {
     let plain = UrlForm(format!("{}://{{}}", properties.url_scheme));
     let unverified =

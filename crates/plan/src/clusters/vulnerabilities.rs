@@ -17,7 +17,7 @@ pub struct Vulnerabilities {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Fix {
-    /// An upgrade to this version ends the advisories, but for the number that `remain`.
+    /// An upgrade to this version fixes advisories. `remain` is how many it leaves unfixed.
     Upgrade {
         to: String,
         remain: usize,
@@ -60,6 +60,8 @@ pub fn find(
             && own.extensions.iter().all(|name| build.extensions.contains(name))
             && (build.source == own.source || !has_faulty_extension)
     };
+    // Prefer the build that fixes most, then one that is available and still gets fixes, and then
+    // the lowest series with the fewest extensions.
     let nearest = better.clone().filter(can_upgrade).min_by_key(|build| {
         (
             remain(build),
@@ -84,7 +86,8 @@ pub fn find(
     })
 }
 
-/// The version and the ID of an unresolved build change when it is installed, but not its series.
+/// The version to upgrade to. The packages of an unresolved build are chosen only when it is
+/// installed, which may change its version and ID. So only its series is named, such as 18 of 18.6.
 fn upgrade_target(build: &EngineBuild) -> String {
     if !build.unresolved {
         return build.pinned_version();

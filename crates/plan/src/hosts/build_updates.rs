@@ -36,8 +36,8 @@ fn replacement<'a>(builds: &'a [EngineBuild], id: &str) -> Option<&'a EngineBuil
 
 /// Returns the IDs of the builds for which updates are searched: of each build that is installed or
 /// in use, its newest known successor, or the build itself. `spec` limits the search to the builds
-/// that match it; if none of those is used, all of them are searched, but of the unresolved
-/// ones only the best.
+/// that match it; if none of those is used, all of them are searched. Of the unresolved builds,
+/// whose packages are chosen only at installation, only the best one for `spec` matches.
 pub fn ids_to_search(
     builds: &[EngineBuild],
     in_use: &[&str],

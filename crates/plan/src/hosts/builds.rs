@@ -82,7 +82,8 @@ pub enum Exposure {
 }
 
 impl Exposure {
-    fn holes(self, build: &EngineBuild) -> Vec<Vulnerability> {
+    /// The vulnerabilities of the build that a client can reach after this request.
+    fn reachable(self, build: &EngineBuild) -> Vec<Vulnerability> {
         let of_feature =
             |name| build.feature_vulnerabilities.get(name).cloned().unwrap_or_default();
         match self {
@@ -95,7 +96,8 @@ impl Exposure {
     }
 }
 
-/// Refuses a request unless `accepted` names every hole that it opens in the build of `version`.
+/// Refuses a request unless `accepted` names every vulnerability that it would expose in the build
+/// of `version`.
 pub fn require_accepted(
     engine: &EngineEntry,
     version: &str,
@@ -103,14 +105,15 @@ pub fn require_accepted(
     accepted: &[String],
 ) -> Result<()> {
     let Some(build) = own_build(engine, version) else { return Ok(()) };
-    let vulnerabilities = exposure.holes(build);
+    let vulnerabilities = exposure.reachable(build);
     let is_accepted = |id: &str| accepted.iter().any(|name| name.trim().eq_ignore_ascii_case(id));
-    if vulnerabilities.iter().all(|hole| is_accepted(&hole.id)) {
+    if vulnerabilities.iter().all(|known| is_accepted(&known.id)) {
         return Ok(());
     }
-    let holes = vulnerabilities.iter().map(|hole| format!("{}: {}", hole.id, hole.text));
-    let is_fixed =
-        |other: &&EngineBuild| other.vulnerabilities.is_empty() && exposure.holes(other).is_empty();
+    let described = vulnerabilities.iter().map(|known| format!("{}: {}", known.id, known.text));
+    let is_fixed = |other: &&EngineBuild| {
+        other.vulnerabilities.is_empty() && exposure.reachable(other).is_empty()
+    };
     let fixed = || engine.builds.iter().filter(is_fixed);
     let available = fixed().filter(|other| other.unavailable.is_none());
     let reasons = unavailable_reasons(fixed());
@@ -126,7 +129,7 @@ pub fn require_accepted(
         build.title,
         build.version,
         build.extensions_text(),
-        Vec::from_iter(holes).join(". ")
+        Vec::from_iter(described).join(". ")
     );
     Err(Error {
         field: Some("accept_vulnerabilities".into()),
@@ -234,7 +237,7 @@ pub fn for_upgrade(engine: &EngineEntry, current: &str, requested: Option<&str>)
         .filter(|version| compare_versions(version, newer[0]).is_eq())
         .max_by_key(shared_build_count)
         .map(|v| v.to_string());
-    // The newest installed version wins, unless no version was named and a build is still newer.
+    // Prefer the source (package repository) of the current build while that build is sound.
     let kept_source = own_build(engine, current)
         .filter(|own| own.gets_fixes && own.vulnerabilities.is_empty())
         .filter(|_| !names_version || adds_extensions)
@@ -242,6 +245,7 @@ pub fn for_upgrade(engine: &EngineEntry, current: &str, requested: Option<&str>)
     let mut same_source = engine.builds.clone();
     same_source.retain(|build| Some(&build.source) == kept_source);
     let best = wanted.best_match(&same_source).or_else(|| wanted.best_match(&engine.builds));
+    // The newest installed version wins, unless no version was named and a build is still newer.
     match (installed, best) {
         (Some(installed), Some(best))
             if !names_version && compare_versions(&best.version, &installed).is_gt() =>

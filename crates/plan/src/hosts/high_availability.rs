@@ -17,7 +17,7 @@ pub struct NodeFacts {
     pub is_fenced: bool,
     /// Whether its data is lost or damaged, or it can no longer follow the primary.
     pub is_broken: bool,
-    /// Whether the leader record lets it take over.
+    /// Whether the leader record in etcd names it among the replicas that may take over.
     pub is_candidate: bool,
     /// Whether its host leads, or is a standby that reaches the database.
     pub can_lead: bool,

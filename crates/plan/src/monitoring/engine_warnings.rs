@@ -41,7 +41,8 @@ pub fn status<'a>(
     (status, (!sentences.is_empty()).then(|| sentences.join("; ")))
 }
 
-/// The kinds of the alerts that repeat the reason of [`status`]. Empty if a warning has no alert.
+/// The kinds of the alerts that report the same warnings as the reason of [`status`]. Empty if any
+/// of the warnings has no alert of its own.
 pub fn alert_kinds<'a>(
     nodes: impl Iterator<Item = &'a NodeObservation>,
     now: Time,

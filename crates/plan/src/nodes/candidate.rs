@@ -1,4 +1,6 @@
 //! Decides whether a node can be promoted, and whether a backup can read from it.
+//!
+//! A *history* is like a timeline of PostgreSQL. Positions are comparable only within one history.
 
 pub use mainstay_model::output::{DataLoss, apply_error_message};
 
@@ -96,6 +98,7 @@ pub fn require_promotable(
 }
 
 /// An error if the node's data is trusted less than that of `other`, which has all of its writes.
+/// Data is trusted less while it is verified after a rewind, and least if it is damaged.
 pub fn require_equal_trust(node: &Node, other: &Node) -> Result<()> {
     if node.trust() >= other.trust() {
         return Ok(());

@@ -2,8 +2,8 @@
 //! If that does not help, a replica takes its place, unless it would fail in the same way. Without
 //! enough information, nothing happens.
 //!
-//! A primary that is held back for a replica with more data is not waited for, and only such a
-//! replica takes over.
+//! A primary is *held back* (not started) if a replica has more data. It is then not waited for,
+//! and only such a replica takes over.
 //!
 //! Refused settings cause no failover: the node starts with its previous settings instead.
 

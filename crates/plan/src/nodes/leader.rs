@@ -228,6 +228,7 @@ fn takeover_obstacle(facts: &LeaderFacts) -> Option<Message> {
         {
             Some("no replica on another host is up to date".into())
         }
+        // If any one candidate may be the only one with an acknowledged write, all must answer.
         (_, Some(key))
             if silent_candidates(key) == key.candidates.len()
                 || key.candidate_has_all_writes && silent_candidates(key) > 0 =>
@@ -318,6 +319,7 @@ fn mode_in_force(facts: &LeaderFacts) -> Option<ReplicationMode> {
     }
 }
 
+/// The acknowledged writes that a takeover from the primary `replaced` may have lost.
 pub fn write_loss(replaced: &ReplacedPrimary, unit: PositionUnit) -> WriteLoss {
     replaced.lost_bytes.map_or(WriteLoss::Nothing, |bytes| {
         let ahead = (bytes > 0).then(|| unit.format_amount(bytes));

@@ -108,8 +108,8 @@ pub fn require_majority_without(node: &str, nodes: &[(&str, bool)]) -> Result<()
     }
 }
 
-/// The nodes that clients should not be sent to while others serve. One that does not answer may
-/// serve as long as the others see it.
+/// The nodes that clients should not be sent to while others serve. A node that does not answer its
+/// probe is not among them as long as the other nodes still see it.
 pub fn absent_nodes(probes: &[(&Node, NodeObservation)]) -> Vec<NodeId> {
     let serving: Vec<_> = probes
         .iter()

@@ -93,8 +93,8 @@ pub fn describe_unsettled(cluster: &Cluster, probes: &NodeProbes) -> Option<Stri
     describe_outage(cluster, probes).or(differing).or_else(|| describe_slot_gaps(cluster, probes))
 }
 
-/// Makes a status that counts only running nodes worse if a shard is down, or slots are missing or
-/// open. Open and missing slots are expected while `is_resharding`.
+/// Takes the status that follows from the nodes alone, and makes it worse if a shard is down, or
+/// slots are missing or open (being moved). Such slots are expected while `is_resharding`.
 pub fn status(
     cluster: &Cluster,
     probes: &NodeProbes,

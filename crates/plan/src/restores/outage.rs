@@ -1,4 +1,7 @@
 //! What a delta restore can do while the cluster serves, and how long clients wait for the rest.
+//!
+//! A delta restore reuses the data that a node has, and replaces only what differs from the backup.
+//! The servers are stopped for its last part. A *safety backup* saves the data that is replaced.
 
 use mainstay_drivers::{delta::DeltaMethod, storage::REFLINK_KIND};
 use mainstay_model::{StorageId, backup::Backup};
@@ -78,7 +81,7 @@ impl Workload {
     }
 
     /// Estimates how long clients wait. The files that were written lately stand for those that
-    /// will change before the stop.
+    /// will change before the servers are stopped.
     pub fn outage_seconds(&self) -> u64 {
         let replay = REPLAY_FACTOR * self.log_bytes;
         let restore = match self.preparation() {

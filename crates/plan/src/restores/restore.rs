@@ -81,7 +81,8 @@ impl RestorePlan {
     }
 }
 
-/// A warning if a build and a package of the machine take each other's place.
+/// A warning if the backup was made with a build that Mainstay installs, and is restored with a
+/// package of the operating system, or the other way round.
 pub fn other_build_warning(made_by: &str, read_by: &str) -> Option<String> {
     let kind = |version: &str| {
         if is_pinned(version) {

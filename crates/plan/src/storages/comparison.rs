@@ -3,6 +3,9 @@
 //! A *part* is one snapshot of the WAL archive, and a *chain* is a sequence of parts whose WAL
 //! continues. A *claim* identifies a control plane, and a *recovery* is a restore of Mainstay's own
 //! database, which loses the newest records.
+//!
+//! A control plane that replaces another one has a higher claim. One is *overruled* if a user has
+//! decided against it, by a take-over or by choosing another history.
 
 use crate::backups::{histories::provenance, pitr};
 use mainstay_drivers::{
@@ -280,7 +283,8 @@ fn is_finished(backup: &Backup) -> bool {
     matches!(backup.status, BackupStatus::Completed | BackupStatus::Partial | BackupStatus::Failed)
 }
 
-/// Whether the claim is neither this control plane's, nor that of one which it has followed.
+/// Whether the claim belongs to a rival: a control plane that is overruled, or that is not older
+/// than this one. `own` describes this control plane.
 pub fn is_foreign(own: &Provenance, claim: &LeadershipClaim) -> bool {
     *claim != own.claim && (claim.number >= own.claim.number || own.overrules(claim))
 }

@@ -1,4 +1,5 @@
-//! Decides when stored data is read again, and raises alerts if that fails.
+//! Decides when a scrub is due, and raises alerts if one fails. A scrub reads stored data again to
+//! find damage.
 
 use mainstay_model::{
     ActionKind, Message, Time,

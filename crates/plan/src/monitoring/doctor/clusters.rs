@@ -78,6 +78,7 @@ pub fn no_schedule(facts: &ClusterFacts) -> Option<Gap> {
 pub fn backups_only_local(facts: &ClusterFacts) -> Option<Gap> {
     let assessment = facts.offsite.as_ref()?;
     let name = &facts.cluster.name;
+    // The cluster is stopped, and its last writes have not reached an off-site storage.
     if let Some(stop) = &assessment.unsaved_stop {
         let (why, action) = stop.advice(facts.cluster, &assessment.storage);
         let detail =

@@ -102,7 +102,8 @@ pub fn notification_channel_invalid(facts: &ProjectFacts) -> Option<Gap> {
     Some(gap.run_in(&facts.name, &format!("notifier set {name} --url-file FILE{secret}")))
 }
 
-/// The deletion is refused until each storage has a newer backup, and its key is saved.
+/// Reports old backups of Mainstay that the keys of a project can open. They can be deleted only
+/// once each storage has a backup for the control-plane key, and that key is saved.
 pub fn earlier_control_plane_backups(facts: &InstallationFacts) -> Option<Gap> {
     if !facts.has_earlier_backups {
         return None;
