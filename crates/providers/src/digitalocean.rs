@@ -398,6 +398,7 @@ impl Provider for DigitalOcean {
     async fn create(&self, new: &NewMachine) -> Result<AcceptedOrder> {
         let image =
             self.image(&new.region, &new.plan.architecture).await.map_err(mark_not_ordered)?;
+        // The API takes an image's ID as a number, and its slug as a string.
         let image = image.parse::<u64>().map_or_else(|_| json!(image), Value::from);
         let _lock = self.api.http.lock_orders().await;
         let key = self.ensure_key(&new.root_key).await.map_err(explain_key_scopes);

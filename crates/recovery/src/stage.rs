@@ -103,7 +103,8 @@ pub async fn stage(
     let mut survey = Survey::of_kit(storages, kit, now).await;
     let (candidates, own, database) = fetch_newest(storages, request, &mut survey).await?;
     let made_at = own.backup.created_at;
-    // This comes before the recovery revokes a token and forgets storages.
+    // The appendix is rendered first, as the recovery then changes `database`: it revokes a token
+    // and forgets storages.
     let appendix = match request.is_rehearsal {
         true => {
             Some(Box::pin(appendix::render(&database, appendix::Source::OwnBackup, made_at)).await)

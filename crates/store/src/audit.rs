@@ -18,8 +18,8 @@ const LIST: &str = "audit";
 const BATCH: i64 = 1_000;
 /// The fields of an entry's detail that name a part of its object, such as a database user.
 const NAMING_FIELDS: [&str; 5] = ["database", "name", "node", "slot", "user"];
-/// For how many clusters with the same name the entries about their parts are found, newest first.
-/// SQLite limits the depth of a condition.
+/// How many clusters that have had the same name a search follows, newest first. Each adds a
+/// condition for the entries about its parts, and SQLite limits the depth of a condition.
 const MAX_NAMESAKES: i64 = 200;
 
 /// Selects entries by the object of the action.
@@ -63,7 +63,7 @@ pub struct Head {
 pub async fn append(conn: &mut AnyConnection, entry: &AuditEntry) -> Result<()> {
     let mut entry = entry.clone();
     let detail = entry.detail.to_string();
-    // The log is exported and never changed, so it takes no values of rows.
+    // The log is exported and never changed, so data from users' tables must not get into it.
     if sensitive::is_marked(&detail) {
         let hidden = sensitive::hide_in_json(&detail);
         entry.detail = serde_json::from_str(&hidden).unwrap_or_default();
@@ -193,6 +193,8 @@ async fn object_conditions(
         Some(ObjectFilter::Named(name)) => name,
     };
     let pattern = field_pattern("object_name", name);
+    // Entries about a part of a cluster name the cluster by its ID. So first find the IDs of the
+    // clusters that have had this name.
     let sql = "SELECT DISTINCT object_id FROM audit WHERE object_kind = 'cluster' \
         AND object_id IS NOT NULL AND lower(doc) LIKE lower($1) ESCAPE '!' \
         ORDER BY object_id DESC LIMIT $2";

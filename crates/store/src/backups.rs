@@ -20,8 +20,8 @@ use std::collections::BTreeSet;
 /// The name of this list in the cursors of its pages.
 const LIST: &str = "backups";
 const NEWEST_FIRST: &str = " ORDER BY created_at DESC, id DESC";
-/// With `DISTINCT` or `ORDER BY cluster`, SQLite would scan all backups in the order of their
-/// clusters.
+/// Lists the cluster of each backup that has expired by `$1`. It has no `DISTINCT` or `ORDER BY
+/// cluster`, with which SQLite would scan all backups in the order of their clusters.
 pub(crate) const SELECT_CLUSTERS_WITH_EXPIRED: &str =
     "SELECT cluster FROM backups WHERE lapses_at <= $1";
 /// This is true of every backup. It lets a search use the indexes that begin with the project.

@@ -147,7 +147,7 @@ pub async fn remove_with_nodes(conn: &mut AnyConnection, id: &ClusterId) -> Resu
 }
 
 /// Returns the clusters that were deleted before that time, and of which nothing is left in any
-/// storage.
+/// storage: no backup, no archived WAL (`log_parts`) and no undeletable object (`left_behind`).
 pub async fn deleted_without_data(conn: &mut AnyConnection, before: Time) -> Result<Vec<Cluster>> {
     let sql = "SELECT doc FROM clusters WHERE deleted_at < $1
         AND NOT EXISTS (SELECT 1 FROM backups b WHERE b.cluster = clusters.id)
@@ -156,7 +156,8 @@ pub async fn deleted_without_data(conn: &mut AnyConnection, before: Time) -> Res
     doc::read_all(&Query::new(sql).bind(before.micros()).fetch_all(conn).await?)
 }
 
-/// Removes the row of a deleted cluster, and the notes that are stored under its ID.
+/// Removes the row of a deleted cluster, its scrub records (`readings`), and the notes that are
+/// stored under its ID.
 pub async fn remove_deleted(conn: &mut AnyConnection, id: &ClusterId) -> Result<()> {
     for sql in [
         "DELETE FROM readings WHERE cluster = $1",

@@ -28,6 +28,7 @@ pub fn error(e: sqlx::Error) -> Error {
 /// kind [`ErrorKind::Unavailable`].
 pub fn commit(tx: Transaction<'static, Any>) -> BoxFuture<'static, Result<()>> {
     Box::pin(async move {
+        // A dry run ends here, so that it commits nothing.
         crate::dry_run::before_effect().await;
         tx.commit().await.map_err(error)
     })

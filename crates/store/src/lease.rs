@@ -116,8 +116,8 @@ pub async fn set_successor(conn: &mut AnyConnection, host: Option<&HostId>) -> R
     }
 }
 
-/// Gives a database in which nobody has led its first term, and forgets the standbys' reports that
-/// were copied from an earlier one.
+/// Sets the first term in a database in which no control plane has led yet. Also deletes the
+/// standbys' reports, which were copied from the previous database.
 pub async fn begin_at(conn: &mut AnyConnection, term: i64) -> Result<()> {
     for key in kv::keys(conn, "standby/").await? {
         kv::delete(conn, &key).await?;

@@ -14,7 +14,8 @@ const LIST: &str = "drills";
 const MAX_PER_CLUSTER: i64 = 200;
 
 /// Inserts the result, and deletes the cluster's oldest ones beyond the limit. A result that is
-/// only about WAL is listed, but no search by result finds it.
+/// only about WAL gets a prefix in the column `result`, so that the searches for passed and failed
+/// tests skip it.
 pub async fn insert(conn: &mut AnyConnection, test: &RestoreTestRecord) -> Result<()> {
     let sql = "INSERT INTO drills (id, cluster, at, result, doc) VALUES ($1, $2, $3, $4, $5)";
     let prefix = if test.is_about_wal { "wal_" } else { "" };

@@ -24,7 +24,7 @@ pub struct TokenRow {
     pub last_used_at: Option<Time>,
     pub revoked_at: Option<Time>,
     /// The user who created the token, directly or through another token. The token works only
-    /// while that user has its role.
+    /// while that user has the token's role.
     pub made_by: Option<UserId>,
     /// If set, the token may only create, read and delete masked copies of one cluster. `role` then
     /// grants nothing: it is the role that the token's creator must keep, or the token is revoked.

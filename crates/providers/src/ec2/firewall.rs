@@ -81,8 +81,8 @@ fn needed_rules(wanted: &BTreeSet<Permission>, extra_ipv4: usize) -> usize {
     ipv6.max(wanted.len() - ipv6 + extra_ipv4)
 }
 
-/// Warns if the rules exceed the default quota. This is not an error, because Mainstay may not read
-/// the account's actual quota.
+/// Warns if the rules exceed the default quota. This is not an error, because the account's actual
+/// quota may be higher, and Mainstay cannot read it.
 pub(super) fn quota_warning(rules: &[FirewallRule], machines: usize) -> Option<String> {
     let needed = needed_rules(&wanted_permissions(rules), machines);
     (needed > DEFAULT_QUOTA).then(|| {

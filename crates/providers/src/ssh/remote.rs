@@ -162,6 +162,7 @@ fn last_lines(output: &str, status: u32) -> String {
     }
 }
 
+/// The checksum of this running program, which is computed once.
 async fn own_sha256() -> Result<&'static str> {
     static SUM: OnceCell<String> = OnceCell::const_new();
     let compute = || {

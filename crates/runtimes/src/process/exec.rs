@@ -1,6 +1,7 @@
 //! Runs a tool to completion. The tool is killed if its caller stops waiting: a leftover
 //! `pg_basebackup` would keep writing into a directory that the next attempt uses. Tools left by a
-//! killed agent are found by their mark and killed at the next start.
+//! killed agent are found by a label that their processes inherit (see `mark`), and killed at the
+//! next start.
 
 use super::{
     error_context::{ErrorContext, blocking},

@@ -1,5 +1,7 @@
 //! The records by which instances are found again after a restart: one small file each, written
 //! atomically and synced before the action that it describes.
+//!
+//! The *mark* is a label that an instance's processes inherit. It finds them if no pid is recorded.
 
 use super::{
     error_context::ErrorContext,

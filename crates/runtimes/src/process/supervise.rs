@@ -35,6 +35,7 @@ fn decide_restart(
     if restarted >= allowed {
         return RestartDecision::GiveUp;
     }
+    // The delay doubles with each restart. The limit of 16 keeps the shift from overflowing.
     let delay =
         options.first_backoff.saturating_mul(1 << restarted.min(16)).min(options.longest_backoff);
     RestartDecision::StartAgain { attempt: restarted + 1, delay }
