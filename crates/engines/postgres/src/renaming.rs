@@ -64,7 +64,8 @@ END"#;
 /// contain one of the names `$2`. Expressions are searched in their stored form, because printing
 /// one would wait for a lock on its table. In that form, a constant is a list of bytes, the
 /// operations 9 to 11 are spellings of `current_user`, 12 is `session_user` and 13 is
-/// `current_catalog`. The functions 745, 746 and 861 return the same three names.
+/// `current_catalog`. The functions 745, 746 and 861 return the same three names. Objects that
+/// users create have OIDs from 16384 on.
 const NAME_USES: &str = r#"
 WITH patterns AS MATERIALIZED (
     SELECT

@@ -154,6 +154,7 @@ impl Backups for Postgres {
     }
 
     fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
+        // Both trees of a backup, `data` and `late`, end up in the data directory.
         let inside =
             captured.strip_prefix("data").or_else(|_| captured.strip_prefix("late")).ok()?;
         (inside != Path::new("")).then(|| inside.to_owned())

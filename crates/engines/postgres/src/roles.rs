@@ -17,7 +17,7 @@ use mainstay_model::error::sanitize;
 const ADMIN_OPTION_SINCE: u32 = 16;
 
 /// Returns a `WITH` clause that defines `owner`, the cluster's user, and `others`, the roles that
-/// users have created.
+/// users have created. The roles that are built in have OIDs below 16384.
 fn with_other_roles(node: &Node) -> String {
     let user = literal(&node.plan.accounts.user.user);
     format!(

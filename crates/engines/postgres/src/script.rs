@@ -58,7 +58,7 @@ impl ScriptRunner for Postgres {
 }
 
 /// Returns how many rows of user tables were written so far. The server moves a session's counts to
-/// the totals at any time, so both are added.
+/// the totals at any time, so both are added. The system's own tables have OIDs below 16384.
 async fn written_rows(session: &Session) -> Result<i64> {
     const WRITTEN: &str = "
 SELECT coalesce(sum(pg_stat_get_tuples_inserted(oid) + pg_stat_get_xact_tuples_inserted(oid)

@@ -158,7 +158,7 @@ async fn mark_for_failover(node: &Node, slot: &str) -> Result<()> {
         "SELECT pg_terminate_backend(active_pid, 5000) FROM pg_replication_slots WHERE slot_name = {}",
         literal(slot)
     );
-    let mark = format!("ALTER_REPLICATION_SLOT {} (FAILOVER true)", ident(slot));
+    let alter = format!("ALTER_REPLICATION_SLOT {} (FAILOVER true)", ident(slot));
     let host = arg(&node.paths.sockets);
     let port = port(node).to_string();
     let args = [
@@ -175,7 +175,7 @@ async fn mark_for_failover(node: &Node, slot: &str) -> Result<()> {
         "-c",
         &terminate,
         "-c",
-        &mark,
+        &alter,
     ];
     let env = vec![("PGPASSWORD", node.plan.accounts.admin.reveal().into())];
     let tool = Tool {

@@ -20,7 +20,7 @@ pub(crate) const TABLES_LISTED: usize = 200;
 /// crash and on a replica. The estimate is NULL for a table that is unlogged or was never analyzed.
 ///
 /// The size is that of the file, as the table may be locked for hours. For a table above 1 GB,
-/// `relpages` is used.
+/// `relpages` is used, but at least the 131072 pages of 1 GB.
 const TABLES: &str = "
 SELECT textsend(name) AS name, pages, CASE WHEN is_unlogged THEN NULL WHEN pages = 0 THEN 0 WHEN relpages > 0 AND reltuples >= 0 THEN (reltuples / relpages * pages)::bigint END AS rows
   FROM (SELECT n.nspname::text || '.' || c.relname::text AS name, c.reltuples::float8 AS reltuples, c.relpages, c.relpersistence = 'u' AS is_unlogged,

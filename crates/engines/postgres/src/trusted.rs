@@ -1,9 +1,10 @@
 //! Lets owners run `CREATE EXTENSION` for offered extensions that need a superuser.
 //!
-//! The server finds copies of their files in the node's directory, which mark them as trusted: it
-//! then runs their scripts as the superuser, in a schema that the owner chooses. A script that
-//! calls functions could meet one of the owner's there, so its copy begins with [`GUARD`]. Every
-//! extension's last script ends with its [setup](crate::extensions::setup).
+//! The node's directory has copies of these extensions' files, which mark them as trusted. The
+//! server then runs their scripts as the superuser, in a schema that the owner chooses. A script
+//! could call one of the owner's functions there, so the copy of a script that calls functions
+//! begins with [`GUARD`]. Every extension's last script ends with its
+//! [setup](crate::extensions::setup).
 
 use crate::{
     connect::literal,
@@ -259,7 +260,7 @@ fn install_scripts(dir: &Path, name: &str, version: &str) -> Vec<String> {
     names.filter(|file| file.starts_with(&format!("{name}--")) && file.ends_with(".sql")).collect()
 }
 
-/// The offered extensions that their authors do not mark as trusted.
+/// The offered extensions that Mainstay marks as trusted, because their authors do not.
 fn marked_trusted() -> impl Iterator<Item = Offered> {
     OFFERED.into_iter().filter(|offered| offered.trust != Trust::ByAuthors)
 }

@@ -194,6 +194,7 @@ async fn end_sessions(session: &Session, name: &str) -> Result<()> {
 /// Drops a role. In each database, one transaction gives its objects to the cluster's user and
 /// revokes its privileges.
 async fn drop_role(session: &Session, node: &Node, name: &str) -> Result<()> {
+    // Without the role, there is nothing to drop.
     if replication_attribute(session, name).await?.is_none() {
         return Ok(());
     }

@@ -142,6 +142,7 @@ impl WalArchiver for Postgres {
     }
 
     async fn retain_wal(&self, node: &Node, from: u64) -> Result<()> {
+        // On a replica, this moves the unused slot `$1` forward to `$2`, but not beyond the replay.
         const ADVANCE: &str = "
             SELECT pg_replication_slot_advance(
                 slot_name, least($2::text::pg_lsn, pg_last_wal_replay_lsn())
@@ -169,6 +170,7 @@ impl WalArchiver for Postgres {
         _spool: &Path,
         after: &WalArchiveEnd,
     ) -> Result<Option<String>> {
+        // A slot keeps whole segments, so its position is rounded down to the start of one.
         const SLOT_HAS_WAL: &str = "
             SELECT EXISTS (
                 SELECT

@@ -55,11 +55,12 @@ pub(super) async fn checks(node: &Node, source: &mut PsqlSession) -> Result<Vec<
     for (_, name) in settings::read_source(node, source).await?.into_keys() {
         in_cluster.remove(&name.to_lowercase());
     }
-    let mut has_own_path = false;
+    let mut database_has_path = false;
     for ((scope, name), value) in settings::read_cluster(node).await? {
         let removed = in_cluster.remove(&name.to_lowercase());
+        // The exception is the database's search path, which is still compared.
         if removed.is_some() && name == SEARCH_PATH && scope == SettingScope::Database {
-            has_own_path = true;
+            database_has_path = true;
             in_cluster.insert(name, value);
         }
     }
@@ -75,7 +76,7 @@ pub(super) async fn checks(node: &Node, source: &mut PsqlSession) -> Result<Vec<
             );
             let fix = format!(
                 "to keep it, run: {}",
-                command(node, name, &wanted, is_path && has_own_path)
+                command(node, name, &wanted, is_path && database_has_path)
             );
             checks.push(MigrationCheck::warning(NAME, finding, &fix));
         }

@@ -169,18 +169,18 @@ async fn apply(node: &Node, wanted: Settings) -> Result<()> {
 /// Puts this schema in place of `$user` in the search path of the cluster's user.
 pub(super) async fn use_schema(admin: &Session, node: &Node, schema: &str) -> Result<()> {
     const NAME: &str = "search_path";
-    const OWN: &str = "\"$user\"";
+    const USER_VARIABLE: &str = "\"$user\"";
     let stored = read_cluster(node).await?;
     let stored_for = |scope: SettingScope| stored.get(&(scope, NAME.to_string())).cloned();
     let path = stored_for(SettingScope::User)
         .or_else(|| stored_for(SettingScope::Database))
         .or_else(|| node.plan.settings.get(NAME).cloned())
-        .unwrap_or_else(|| format!("{OWN}, public"));
-    if !path.contains(OWN) {
+        .unwrap_or_else(|| format!("{USER_VARIABLE}, public"));
+    if !path.contains(USER_VARIABLE) {
         return Ok(());
     }
     let alter = alter_prefix(node, SettingScope::User);
-    store(admin, node, &alter, NAME, &path.replace(OWN, &ident(schema))).await
+    store(admin, node, &alter, NAME, &path.replace(USER_VARIABLE, &ident(schema))).await
 }
 
 /// Stores a setting with `alter`, such as `ALTER ROLE web`, if the cluster's user may make it. That

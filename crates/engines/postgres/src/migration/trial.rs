@@ -55,19 +55,20 @@ impl DefinitionTrial for Postgres {
     }
 }
 
+/// Tries the source's definitions in the server `scratch`. `node` is the cluster's own node.
 async fn try_source(
     node: &Node,
     scratch: &Node,
     source: &SourceDatabase,
 ) -> Result<Vec<MigrationCheck>> {
     let from = login::source(scratch, source).await?;
-    let adopted = create_database(scratch, &from).await?;
+    let locale = create_database(scratch, &from).await?;
     let schema_dump = SchemaDump::for_node(scratch);
     schema_dump.fetch(scratch, from.clone()).await?;
     let entries = schema_dump.prepare(scratch, &from).await?;
     let access = SourceAccess::fetch(scratch, &from).await?;
     rights::create_roles(scratch, &access.plan).await?;
-    let fix = way_out(node, scratch, &from).await?;
+    let fix = refusal_advice(node, scratch, &from).await?;
     let lines: Vec<&str> = entries.lines().filter(|line| !line.starts_with(';')).collect();
     let mut obstacles = Obstacles::default();
     // The list has the entries that precede the rows first, so one pass restores both sections.
@@ -80,7 +81,7 @@ async fn try_source(
     }
     access.copy(scratch).await?;
     let mut checks = obstacles.into_checks();
-    checks.extend(adopted.is_refused.then_some(adopted.check));
+    checks.extend(locale.is_refused.then_some(locale.check));
     if source.user != access.plan.user()
         && access.plan.table_owners().contains(source.user.as_str())
     {
@@ -107,8 +108,9 @@ async fn check_names(scratch: &Node, source: &SourceDatabase) -> Result<Option<M
     }))
 }
 
-/// Returns the advice for a refused statement, with that for each extension that is left out.
-async fn way_out(node: &Node, scratch: &Node, from: &Login) -> Result<String> {
+/// Returns the advice for a refused statement. It first names the source's extensions that the
+/// cluster cannot create, since the statement may need one of them.
+async fn refusal_advice(node: &Node, scratch: &Node, from: &Login) -> Result<String> {
     const EXTENSIONS: &str =
         "SELECT to_json(ARRAY(SELECT extname FROM pg_extension WHERE extname <> 'plpgsql'));";
     const CHANGE: &str =

@@ -59,13 +59,14 @@ pub(super) async fn extension_tables(
     let admin = connect_target(node).await?;
     let created: Vec<String> =
         admin.query_scalar(CREATED, &[]).await.map_err(sql("listing the extensions"))?;
-    let is_filled = |name: &String| {
+    // The jobs of `pg_cron` are not copied as rows. The module `jobs` moves them.
+    let gets_rows = |name: &String| {
         let is_writable = installed.get(name) == Some(&true) || extensions::is_offered(name);
         is_writable && created.contains(name) && name != jobs::EXTENSION
     };
     Ok(tables
         .into_iter()
-        .map(|(name, table, is_readable)| (table, is_readable && is_filled(&name)))
+        .map(|(name, table, is_readable)| (table, is_readable && gets_rows(&name)))
         .collect())
 }
 

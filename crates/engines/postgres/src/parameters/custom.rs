@@ -67,6 +67,8 @@ pub(crate) fn config_text(plan: &NodePlan, quote: fn(&str) -> String) -> String 
 /// Lets the cluster's user store and reset those of `names` that are an application's, and pass
 /// that right on. Ignores the others, and does nothing on a replica.
 pub(crate) async fn allow(node: &Node, names: &[String]) -> Result<()> {
+    // Selects the names in `$1` that the role `$2` cannot grant yet, except those with the prefix
+    // of a loaded library.
     const MISSING: &str = "
 SELECT DISTINCT n
   FROM unnest($1::text[]) n, pg_roles r
@@ -134,6 +136,8 @@ async fn stored_names(session: &Session, catalog: &str, column: &str) -> Result<
 /// Returns a warning if the plan changes a parameter of the application that a database or role has
 /// a value of its own for, since that value wins.
 pub(crate) async fn override_warning(node: &Node) -> Result<Option<String>> {
+    // Selects an `ALTER … RESET` for each stored value of the parameter `$1`, unless `$2` is
+    // already the parameter's value.
     const RESETS: &str = "
 SELECT concat_ws(' ',
            CASE WHEN setrole <> 0 THEN 'ALTER ROLE ' || setrole::regrole || CASE WHEN setdatabase <> 0 THEN ' IN' ELSE '' END

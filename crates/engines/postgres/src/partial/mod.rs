@@ -1,8 +1,9 @@
 //! Restores one table or database from its own files and the catalogues.
 //!
 //! The files are chosen by a [`guess`] from catalogues that are not yet consistent. The result does
-//! not depend on that guess: omitted relations have no file once the [`placeholders`] are gone, and
-//! the recovered server reports which files are [`needed`].
+//! not depend on that guess: the *omitted* relations, which were not fetched from the backup, have
+//! no file once the [`placeholders`] are gone, and the recovered server reports which files are
+//! [`needed`].
 
 mod guess;
 pub(crate) mod heap;

@@ -37,7 +37,8 @@ END";
 ///
 /// The second loop revokes [`LARGE_OBJECT_WRITER_ROLE`] from read-only users, from the roles that
 /// would pass it on to them, and from their members, which are their second logins. If there are
-/// read-only users, the third loop grants that role to all other roles that users have created.
+/// read-only users, the third loop grants that role to all other roles that users have created,
+/// whose OIDs begin at 16384.
 const UPDATE_MEMBERS: &str = "
 DECLARE
     owner oid := (SELECT oid FROM pg_roles WHERE rolname = {owner});

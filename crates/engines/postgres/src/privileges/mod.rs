@@ -67,6 +67,7 @@ async fn update_all_databases(
     node: &Node,
     wanted: RequiredPrivileges,
 ) -> Result<()> {
+    // A connection limit of -2 marks a database whose `DROP` was interrupted.
     const DATABASES: &str = "
         SELECT textsend(datname::text)
         FROM pg_database
@@ -96,11 +97,11 @@ async fn update_database(node: &Node, name: &Name, wanted: RequiredPrivileges) -
 /// Returns the hash of the statements that `template0` last got. It is stored as a setting of that
 /// database, which new databases do not copy, and which an upgrade discards.
 async fn template_hash(session: &Session) -> Result<Option<String>> {
-    const MARK: &str = "SELECT split_part(setting, '=', 2)
+    const STORED_HASH: &str = "SELECT split_part(setting, '=', 2)
          FROM pg_db_role_setting s
          JOIN pg_database d ON d.oid = s.setdatabase, unnest(s.setconfig) setting
          WHERE d.datname = 'template0' AND setting LIKE 'mainstay.privileges=%'";
-    session.query_opt_scalar(MARK, &[]).await.map_err(sql(ACTION))
+    session.query_opt_scalar(STORED_HASH, &[]).await.map_err(sql(ACTION))
 }
 
 /// Updates `template0`, which `pg_restore --create` copies. It accepts no connections, so it is

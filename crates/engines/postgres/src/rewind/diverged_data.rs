@@ -30,7 +30,7 @@ const DATABASES: &str =
     "SELECT oid, encode(textsend(datname::text), 'hex') FROM pg_database WHERE datconnlimit <> -2";
 
 /// Selects a row for each user table, with the files of the table, its TOAST table, and the indexes
-/// of both.
+/// of both. The system's own tables have OIDs below 16384.
 const TABLE_FILES: &str = "
 SELECT concat_ws(
     ' ',

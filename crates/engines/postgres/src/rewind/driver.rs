@@ -145,8 +145,9 @@ impl RewindPlan for PgRewindPlan {
         // A replica would wait for ever for WAL that is gone.
         self.source.require_wal_from(replay_from).await?;
         configure_as_replica(old, upstream, into).await?;
-        let mark = private_file(into.join(UNVERIFIED_FILE), replay_from.to_string());
-        old.put_files(vec![mark]).await?;
+        // The marker tells the later scan of the pages where the replay began.
+        let marker = private_file(into.join(UNVERIFIED_FILE), replay_from.to_string());
+        old.put_files(vec![marker]).await?;
         sync_file_system(into).await.map(|()| RebuildMethod::Rewind)
     }
 }

@@ -51,8 +51,9 @@ struct Scanner {
 /// Scans one part of the node's pages, beginning at `from`. The result says where to continue.
 pub(super) async fn scan(node: &Node, from: ScanPosition) -> Result<PageScan> {
     // The marker has the LSN at which the replay began after the rewind.
-    let mark = unblocked::read_to_string(node.paths.data.join(UNVERIFIED_FILE)).await?;
-    let replayed_from = mark.parse::<u64>().map_err(|_| unreadable_file_error(UNVERIFIED_FILE))?;
+    let marker = unblocked::read_to_string(node.paths.data.join(UNVERIFIED_FILE)).await?;
+    let replayed_from =
+        marker.parse::<u64>().map_err(|_| unreadable_file_error(UNVERIFIED_FILE))?;
     let scanner = Scanner::new(node, replayed_from).await?;
     spawn_blocking(move || scanner.read_part(&from)).await.map_err(Error::internal)?
 }

@@ -13,7 +13,7 @@ const MAX_IDENTIFIER_BYTES: usize = 63;
 
 /// Selects all SQL in a database that may name a custom parameter. 2077, 3294 and 2078 are the OIDs
 /// of `current_setting` and `set_config`. The text is not converted, as the session's encoding may
-/// lack its characters.
+/// lack its characters. Objects that users create have OIDs from 16384 on.
 pub(super) const SOURCES: &str = r"
 SELECT pg_catalog.convert_to(source, pg_catalog.getdatabaseencoding()) FROM (
   SELECT prosrc FROM pg_catalog.pg_proc WHERE oid >= 16384 AND prosrc ~* $$set_config|current_setting|set\M(?!\s+\w+\s*=)$$

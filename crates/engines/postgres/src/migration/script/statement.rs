@@ -92,8 +92,9 @@ pub(crate) struct Statement {
 impl Statement {
     pub fn new(text: String, splitter: &Splitter) -> Statement {
         let verb = splitter.tokens(&text).next().map_or("", |range| &text[range]);
-        let most = if verb.eq_ignore_ascii_case("INSERT") { MAX_INSERT_TOKENS } else { MAX_TOKENS };
-        let tokens = splitter.tokens(&text).take(most).collect();
+        let max_tokens =
+            if verb.eq_ignore_ascii_case("INSERT") { MAX_INSERT_TOKENS } else { MAX_TOKENS };
+        let tokens = splitter.tokens(&text).take(max_tokens).collect();
         Statement { text, tokens }
     }
 
@@ -195,7 +196,7 @@ impl Statement {
     /// Decides what to do with the statement. The first matching rule applies.
     /// `is_before_first_create` is true in the part in which `pg_dump --clean` drops objects.
     pub fn action(&self, is_before_first_create: bool) -> DumpAction {
-        let is_tried = |kinds: &[&str]| kinds.iter().any(|kind| self.name_index(kind).is_some());
+        let is_about = |kinds: &[&str]| kinds.iter().any(|kind| self.name_index(kind).is_some());
         let only_drops =
             self.starts_with_words("ALTER") && self.has_words("DROP") && !self.has_words(",")
                 || is_before_first_create && self.calls("lo_unlink");
@@ -210,7 +211,7 @@ impl Statement {
                 DumpAction::Try(ToleratedError::Any)
             }
             Some(reason) => DumpAction::Skip(reason),
-            None if is_tried(&["EXTENSION", "EVENT TRIGGER", "DATABASE"])
+            None if is_about(&["EXTENSION", "EVENT TRIGGER", "DATABASE"])
                 || self.starts_with_words("SET") =>
             {
                 DumpAction::Try(ToleratedError::Unavailable)
@@ -240,7 +241,7 @@ impl Statement {
                 .find(|(_, kinds)| kinds.iter().any(|kind| self.name_index(kind).is_some()))
         };
         let setting = self.setting();
-        let is_set = |name: &str, usual: &str| {
+        let sets_other_than = |name: &str, usual: &str| {
             setting.as_ref().is_some_and(|(set, value)| set == name && value != usual)
         };
         let statistics = [
@@ -250,7 +251,7 @@ impl Statement {
         ];
         match listed.or_else(by_kind) {
             Some((reason, _)) => Some(reason),
-            None if is_set("default_tablespace", "") => Some(SERVER_REASON),
+            None if sets_other_than("default_tablespace", "") => Some(SERVER_REASON),
             None if self.starts_with_words("ALTER DATABASE") && !self.sets_copied_setting() => {
                 Some(DATABASE_REASON)
             }
@@ -272,8 +273,8 @@ impl Statement {
     }
 
     /// Whether an `ALTER DATABASE` stores a setting that is copied. A source is read-only during
-    /// its migration, but its copy must not be. Nor may the right to act as a replica outlast the
-    /// load.
+    /// its migration, but its copy must not be. [`REPLICATION_ROLE`] is left out too, so that it
+    /// does not outlast the load.
     fn sets_copied_setting(&self) -> bool {
         const NOT_KEPT: [&str; 5] = [
             "tablespace",
@@ -372,6 +373,7 @@ impl Statement {
             "TRIGGER",
         ];
         let start = self.index_after(0, "CREATE")?;
+        // Up to three words, such as `OR REPLACE` or `UNIQUE`, may come before the kind.
         let name = (start..start + 4)
             .find_map(|index| KINDS.iter().find_map(|kind| self.index_after(index, kind)))?;
         let name = self.skip_optional(name, "IF NOT EXISTS");
@@ -508,6 +510,7 @@ impl Statement {
     }
 }
 
+/// The setting whose value `replica` turns off ordinary triggers and the checks of foreign keys.
 pub(crate) const REPLICATION_ROLE: &str = "session_replication_role";
 
 #[cfg(test)]

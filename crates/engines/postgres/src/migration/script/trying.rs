@@ -7,8 +7,11 @@ use super::{
 use tokio_postgres::error::DbError;
 
 impl Loader<'_> {
+    /// Runs one statement, and records a refusal as an obstacle. Inside a transaction, a savepoint
+    /// lets the trial go on after that. Statements that write rows are left out, but the first one
+    /// for each table is prepared.
     pub(super) async fn try_out(&mut self, statement: &Statement) -> Result<(), Failure> {
-        const CONTROL: [&str; 10] = [
+        const WITHOUT_SAVEPOINT: [&str; 10] = [
             "BEGIN",
             "START",
             "COMMIT",
@@ -33,7 +36,8 @@ impl Loader<'_> {
         if is_left_out && !is_first_write {
             return Ok(());
         }
-        let has_savepoint = !statement.starts_any(&CONTROL) && self.is_in_transaction().await?;
+        let has_savepoint =
+            !statement.starts_any(&WITHOUT_SAVEPOINT) && self.is_in_transaction().await?;
         if has_savepoint {
             self.client.batch_execute("SAVEPOINT mainstay_trial").await?;
         }
@@ -48,6 +52,7 @@ impl Loader<'_> {
             Err(Failure::Statement(e)) => {
                 let Some(refusal) = e.as_db_error() else { return Err(e.into()) };
                 self.record_obstacle(statement, refusal);
+                // After a failure, it is not known which role the session has.
                 self.role = None;
                 end = "ROLLBACK TO mainstay_trial; RELEASE mainstay_trial";
             }

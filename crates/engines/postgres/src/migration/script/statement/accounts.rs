@@ -48,6 +48,7 @@ impl Statement {
         indexes
     }
 
+    /// Returns the indexes of the names in the list that follows the last occurrence of `words`.
     fn list_after(&self, words: &'static str) -> Vec<usize> {
         let start = self.indexes_of(words).last().and_then(|index| self.index_after(index, words));
         start.map(|index| self.list_at(index)).unwrap_or_default()
@@ -135,6 +136,7 @@ impl Statement {
         Some(AccountAction::Members(is_granted, all))
     }
 
+    /// Parses a `CREATE ROLE` or `ALTER ROLE`. `None` if it renames, resets, or is for all roles.
     fn definition(&self) -> Option<AccountAction> {
         let role = self.value(2);
         if self.has_words("RENAME")
@@ -146,7 +148,9 @@ impl Statement {
         let Some(set) = self.indexes_of("SET").next() else {
             let is_user = self.starts_with_words("CREATE USER");
             let words = (3..self.tokens.len()).map(|index| self.token(index));
+            // Strings, such as a password, are left out.
             let words = words.filter(|word| !word.contains(['\'', '$'])).map(str::to_uppercase);
+            // `CREATE USER` implies `LOGIN`.
             let words = is_user.then(|| "LOGIN".to_string()).into_iter().chain(words).collect();
             return Some(AccountAction::Define { role, words });
         };
@@ -207,10 +211,10 @@ impl Statement {
         } else {
             return vec![];
         };
-        let own = ["CURRENT_USER", "SESSION_USER", "CURRENT_ROLE", "USER"];
+        let keywords = ["CURRENT_USER", "SESSION_USER", "CURRENT_ROLE", "USER"];
         let token = |index: usize, is_owner: bool| {
-            let is_own = own.iter().any(|word| self.index_after(index, word).is_some());
-            RoleToken { index, name: (!is_own).then(|| self.value(index)), is_owner }
+            let is_keyword = keywords.iter().any(|word| self.index_after(index, word).is_some());
+            RoleToken { index, name: (!is_keyword).then(|| self.value(index)), is_owner }
         };
         let owners = owners.into_iter().map(|index| token(index, true));
         let all = owners.chain(others.into_iter().map(|index| token(index, false)));
@@ -220,6 +224,7 @@ impl Statement {
     /// Returns the text with these names in place of the roles' tokens, the cluster's database in
     /// place of the old one, and without a `GRANTED BY`.
     pub fn with_roles(&self, roles: &[(usize, String)], database: &str) -> String {
+        // Each part has the indexes of its first and last token, and the text that replaces them.
         let mut parts: Vec<(usize, usize, String)> = vec![];
         for (index, name) in roles {
             // In `CREATE SCHEMA AUTHORIZATION role`, the role also names the schema.
