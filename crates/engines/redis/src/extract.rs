@@ -316,6 +316,7 @@ async fn withdraw(session: &mut Session, stage: &StagingNames<'_>) -> Result<()>
         let mut commands = transaction();
         for ((key, was_replaced), is_staged) in keys.iter().zip(was_replaced).zip(is_staged) {
             match was_replaced {
+                // A key that still has its temporary name was not published.
                 _ if is_staged => continue,
                 true => commands.cmd("RENAME").arg(stage.replaced_name(key)).arg(key).ignore(),
                 false => commands.cmd("UNLINK").arg(key).ignore(),

@@ -125,8 +125,8 @@ impl FailoverControl for RedisFamily {
         add_resume_commands(&mut promote);
         let result = session.query_pipeline::<()>("becoming primary", &promote).await;
         if result.as_ref().is_err_and(|e| !e.is_transient()) {
-            // The server refused. After no reply at all it might have been promoted, so the role
-            // file would stay.
+            // The server refused, so the role file is changed back. If it did not reply at all, it
+            // may have been promoted, and the file stays as it is.
             role::write_text(node, former_role).await?;
         }
         result

@@ -97,6 +97,7 @@ impl Info {
     }
 
     /// Returns the offset that a promoted node had reached under its former replication ID.
+    /// `second_repl_offset` is the first byte after that.
     pub fn position_before_promotion(&self) -> Option<WalPosition> {
         self.position_of(
             "master_replid2",
@@ -104,8 +105,8 @@ impl Info {
         )
     }
 
-    fn position_of(&self, history: &str, bytes: u64) -> Option<WalPosition> {
-        Some(WalPosition::from_bytes(self.text(history)?, bytes.to_string(), bytes))
+    fn position_of(&self, id_field: &str, bytes: u64) -> Option<WalPosition> {
+        Some(WalPosition::from_bytes(self.text(id_field)?, bytes.to_string(), bytes))
     }
 
     /// Returns the key counts by database, from lines like `db0:keys=2,expires=1,avg_ttl=0`.

@@ -76,6 +76,7 @@ async fn query_server(node: &Node, now: Time) -> NodeObservation {
             if cluster::is_member(node) {
                 return add_shard_state(node, observation, &info, &mut connection).await;
             }
+            // Only a node of a multi-primary cluster has peers.
             if node.plan.peers.is_some() && node.exposure == Exposure::Served {
                 keydb::observe_joining(observation, &mut connection).await
             } else {

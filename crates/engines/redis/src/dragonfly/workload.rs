@@ -29,6 +29,7 @@ fn parse_client(node: &Node, line: &str) -> Option<DbSession> {
     let peer = text("addr").filter(|address| address != "unix-domain-socket")?;
     let flags = text("flags").unwrap_or_default();
     let application = text("name");
+    // The flag `M` marks a replica's connection to its primary.
     if flags.contains('M') || application.as_ref().is_some_and(|name| name.starts_with("repl_")) {
         return None;
     }

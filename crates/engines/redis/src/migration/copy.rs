@@ -114,7 +114,7 @@ impl Copy {
             let Some(tracking) = &mut self.tracking else { return Ok(0) };
             let changes = tracking.changes(std::mem::take).await?;
             if !changes.is_everything {
-                // If this copy takes long, as many keys may have changed again by its end.
+                // More keys change during this copy, so only a quick one counts as caught up.
                 let copy_started = Instant::now();
                 let bytes = self.copy_in_all_databases(changes.keys.into_iter().collect()).await?;
                 return Ok(if copy_started.elapsed() < Duration::from_secs(1) {

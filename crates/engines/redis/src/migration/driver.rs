@@ -150,6 +150,7 @@ impl Migrator for RedisFamily {
         // A migration that an older version began has no mark.
         let WriteStopMark { evicted, mut notes } = serde_json::from_str(mark).unwrap_or_default();
         let mut copy = Copy::connect(session, node).await?;
+        // A quick comparison checks only the counts of keys, and not their values.
         if !quickly {
             let mut pass = ComparisonPass::with_evictions_before(evicted);
             copy.compare_all(&mut pass, &Progress::default()).await?;
