@@ -81,6 +81,7 @@ pub(crate) async fn add_source_checks(
     let mut preflight = match tokio::time::timeout(PREFLIGHT_TIMEOUT, check_source).await {
         Ok(Ok(mut preflight)) => {
             let free_bytes = node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes;
+            // The source reports the size. The limit keeps the check's arithmetic from overflowing.
             preflight.checks.push(disk_space_check(preflight.bytes.min(1 << 60), free_bytes));
             preflight.checks.push(MigrationCheck::warning(
                 "writes",

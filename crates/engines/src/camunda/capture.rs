@@ -83,7 +83,7 @@ pub(super) async fn capture(
     let components = Components::find(node).await?;
     let stores = Stores::for_node(node, open_bucket, Duration::from_secs(60))?;
     progress.start_phase("deleting the previous backup from Camunda's own stores");
-    let id = reserve_backup_id(node, &components).await?;
+    let id = reserve_id_and_delete_earlier(node, &components).await?;
     let attempt = BackupAttempt { components: &components, stores: &stores, progress, id };
     let mut metadata = new_backup_metadata(node);
     let reports = async {
@@ -125,7 +125,7 @@ pub(super) async fn capture(
 ///
 /// A backup that Zeebe has numbered itself is left to Zeebe's retention. It can be part of a range
 /// of continuous backups, and Zeebe cannot restore across a gap in such a range.
-async fn reserve_backup_id(node: &Node, components: &Components) -> Result<u64> {
+async fn reserve_id_and_delete_earlier(node: &Node, components: &Components) -> Result<u64> {
     let entries = files::read_dir(&node.paths.data)?.flatten();
     let marker = |id| node.paths.data.join(format!("{BACKUP_MARKER_PREFIX}{id}"));
     let earlier_ids: Vec<u64> = entries

@@ -165,6 +165,7 @@ pub(super) fn require_all_shards(files: &Listing, snapshot: &Value) -> Result<()
         .keys()
         .filter(|path| path.starts_with(SNAPSHOTS_DIR) && path.ends_with(&file))
         .count() as u64;
+    // Without the snapshot's own file, the count is that of the shards.
     let reason = match file_count.checked_sub(1) {
         Some(shards) if Some(shards) >= snapshot["shards"]["total"].as_u64() => return Ok(()),
         Some(_) => format!(

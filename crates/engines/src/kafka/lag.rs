@@ -67,10 +67,10 @@ pub(super) async fn skip_markers(
     // Only a partition that ends with a marker can have a lag without a message. Each search
     // is a lag, the index of its partition, and the group's position.
     let mut searches: Vec<(i64, usize, i64)> = vec![];
-    for (index, log) in lags.iter().enumerate() {
-        if log.end < log.span.end {
+    for (index, lag) in lags.iter().enumerate() {
+        if lag.end < lag.span.end {
             searches.extend(
-                log.next_visible.keys().map(|position| (log.end - position, index, *position)),
+                lag.next_visible.keys().map(|position| (lag.end - position, index, *position)),
             );
         }
     }
@@ -78,14 +78,14 @@ pub(super) async fn skip_markers(
     searches.sort_unstable();
     let mut searches_left = MAX_SEARCHES;
     for (_, index, position) in searches {
-        let log = &mut lags[index];
+        let lag = &mut lags[index];
         let mut next_visible = position;
         let mut may_skip_more = true;
-        while may_skip_more && next_visible < log.end && searches_left > 0 {
+        while may_skip_more && next_visible < lag.end && searches_left > 0 {
             searches_left -= 1;
-            (next_visible, may_skip_more) = fetch_and_skip(connection, log, next_visible).await?;
+            (next_visible, may_skip_more) = fetch_and_skip(connection, lag, next_visible).await?;
         }
-        log.next_visible.insert(position, next_visible);
+        lag.next_visible.insert(position, next_visible);
     }
     Ok(())
 }
@@ -98,10 +98,10 @@ async fn exclude_last_markers(
 ) -> Result<()> {
     let mut request = FetchRequest::default();
     let mut requested = BTreeMap::new();
-    for (index, log) in lags.iter().enumerate() {
-        if log.next_visible.keys().any(|position| *position < log.end) {
-            request.topics.push(log.fetch_from(log.end - 1, MARKER_BYTES));
-            requested.insert((log.partition.fetch_topic.topic_id, log.partition.index), index);
+    for (index, lag) in lags.iter().enumerate() {
+        if lag.next_visible.keys().any(|position| *position < lag.end) {
+            request.topics.push(lag.fetch_from(lag.end - 1, MARKER_BYTES));
+            requested.insert((lag.partition.fetch_topic.topic_id, lag.partition.index), index);
         }
     }
     if requested.is_empty() {
@@ -114,12 +114,12 @@ async fn exclude_last_markers(
             let Some(index) = requested.get(&(topic.topic_id, fetched.partition_index)) else {
                 continue;
             };
-            let log = &mut lags[*index];
+            let lag = &mut lags[*index];
             let records = fetched.records.unwrap_or_default();
             let is_marker = whole_batches(&records).first().is_some_and(|(offsets, batch)| {
-                offsets.end == log.span.end && batches::is_marker(batch)
+                offsets.end == lag.span.end && batches::is_marker(batch)
             });
-            log.end = log.span.end - i64::from(is_marker);
+            lag.end = lag.span.end - i64::from(is_marker);
         }
     }
     Ok(())
@@ -128,12 +128,12 @@ async fn exclude_last_markers(
 /// Fetches from `from` on, and returns what [`skip_invisible`] finds there.
 async fn fetch_and_skip(
     connection: &mut Connection,
-    log: &PartitionLag,
+    lag: &PartitionLag,
     from: i64,
 ) -> Result<(i64, bool)> {
     let request = FetchRequest::default()
         .with_isolation_level(READ_COMMITTED)
-        .with_topics(vec![log.fetch_from(from, SEARCH_BYTES)]);
+        .with_topics(vec![lag.fetch_from(from, SEARCH_BYTES)]);
     let response = connection.send(&request).await?;
     check_error_code(ACTION, response.error_code)?;
     let fetched = response.responses.into_iter().flat_map(|topic| topic.partitions).next();

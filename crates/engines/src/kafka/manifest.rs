@@ -38,7 +38,10 @@ impl Manifest {
     /// Removes the topic with its partitions, and the offsets that groups have in them.
     pub fn remove_topic(&mut self, topic: &str) {
         self.topics.remove(topic);
-        self.partitions.retain(|name, _| name.rsplit_once('-').is_none_or(|(of, _)| of != topic));
+        // A partition is named `TOPIC-INDEX`.
+        self.partitions.retain(|name, _| {
+            name.rsplit_once('-').is_none_or(|(its_topic, _)| its_topic != topic)
+        });
         for groups in [&mut self.groups, &mut self.share_groups] {
             for offsets in groups.values_mut() {
                 offsets.retain(|offset| offset.topic != topic);

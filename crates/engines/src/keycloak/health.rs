@@ -20,6 +20,8 @@ use std::{collections::HashMap, sync::LazyLock};
 
 const ACTION: &str = "checking the login of Keycloak's administrator";
 
+/// Selects whether the user `$1` of the master realm is enabled, whether it has a required action,
+/// and its password's hash with the parameters of that hash.
 const ADMIN_QUERY: &str = "
 SELECT u.enabled,
        EXISTS (SELECT FROM user_required_action WHERE user_id = u.id),

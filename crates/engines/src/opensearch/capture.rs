@@ -297,6 +297,7 @@ pub(super) async fn refresh(api: &Api) -> Result<BTreeSet<String>> {
 pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
     let states = IndexStates::read(node).await?;
     let captured = async {
+        // The blocks on the metadata of indices are lifted for the snapshot, and set again below.
         states.set_blocks(node, false).await?;
         capture_unblocked(node, &states, progress).await
     };

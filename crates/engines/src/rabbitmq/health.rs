@@ -70,6 +70,7 @@ fn describe_too_few_members(cluster: &str, queues: &[Value], nodes: &Members) ->
         return None;
     }
     let expected = copies::expected_members(nodes);
+    // A restart adds no members in a cluster of two nodes; see `copies::add_local_members`.
     let remedy = match nodes.len() {
         2 => ActionKind::AddNode.on(cluster),
         _ => ActionKind::RestartCluster.on(cluster),

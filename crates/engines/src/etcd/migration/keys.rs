@@ -41,7 +41,7 @@ impl Entry {
         sanitize(&String::from_utf8_lossy(&self.key))
     }
 
-    /// Returns an upper bound of the entry's size in a request.
+    /// Returns an upper bound of the entry's size in a request, with 32 bytes for its encoding.
     pub fn bytes(&self) -> usize {
         self.key.len() + self.value.len() + 32
     }

@@ -8,8 +8,8 @@ pub(super) const MAX_MESSAGE_BYTES: &str = "100000000";
 const UNLIMITED_MS: &str = "9223372036854775807";
 /// Redpanda has -1 for no limit in these settings, which Kafka refuses.
 const WITHOUT_MINUS_ONE: [&str; 2] = ["delete.retention.ms", "segment.ms"];
-/// This time replaces such a -1. Kafka adds it to the current time, so the largest number would
-/// overflow, and tombstones would be deleted at once.
+/// This time replaces such a -1. [`UNLIMITED_MS`] would overflow when Kafka adds it to the current
+/// time, and tombstones would be deleted at once.
 const CENTURY_MS: &str = "3153600000000";
 
 /// With these settings, a topic accepts every message with its timestamp, and keeps it until it is

@@ -1,5 +1,5 @@
-//! Creates the source's indices, definitions and data streams in the cluster. Only if it accepts
-//! them all, their documents are reindexed.
+//! Creates the source's indices, definitions and data streams in the cluster. The documents are
+//! reindexed only if the cluster accepts all of these.
 
 use super::{
     check::{difference_notes, obstacle_checks, peer_count},

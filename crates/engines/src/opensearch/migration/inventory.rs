@@ -70,7 +70,7 @@ impl Inventory {
     /// Reads the definitions, indices and data streams, in the form in which the cluster gets them.
     /// Those that are not copied are only named.
     pub async fn read(api: &Api, options: &Options) -> Result<Inventory> {
-        let mut inventory = Inventory::read_unchanged(api, options).await?;
+        let mut inventory = Inventory::read_unadapted(api, options).await?;
         inventory.adapt();
         Ok(inventory)
     }
@@ -95,7 +95,7 @@ impl Inventory {
         names.insert(name.into());
     }
 
-    async fn read_unchanged(api: &Api, options: &Options) -> Result<Inventory> {
+    async fn read_unadapted(api: &Api, options: &Options) -> Result<Inventory> {
         let mut inventory = Inventory::default();
         for definition in Definition::list(api).await? {
             if options.leaves_out(&definition.name) {

@@ -127,8 +127,8 @@ pub(super) async fn try_definitions(
     Ok(checks)
 }
 
-/// Only a bad request is a refusal. The status is another, for example, if a pipeline uses a stored
-/// script, which the cluster does not have yet.
+/// Only the status 400 counts as a refusal. Another error proves nothing: for example, a pipeline
+/// may use a stored script that the cluster does not have yet.
 fn judge(response: &JsonResponse) -> Verdict {
     if response.status.is_success() {
         Verdict::Accepted
