@@ -1,6 +1,9 @@
 //! Stores the bundles of builds beside Mainstay's own backups, so that a recovery needs no
 //! repository of packages. A snapshot has the files of one bundle, and the build's ID as its
 //! description.
+//!
+//! A build is a release of an engine that Mainstay installs itself. Its bundle has all that an
+//! install needs: its packages, and the signed indexes of their APT repositories.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -29,6 +32,8 @@ use std::{
 };
 
 impl Agent {
+    /// Stores a bundle of each build in `verb.in_use`. Deletes damaged bundles, and those of builds
+    /// that are neither in that list nor in `verb.needed`.
     pub(crate) async fn store_bundles(
         &self,
         verb: StoreBundles,
@@ -104,6 +109,8 @@ impl Agent {
         })
         .await?;
         self.fetch_packages(&build, progress).await?;
+        // The signed indexes can be saved again only while the repositories still offer exactly
+        // this build.
         if build.apt.is_some() {
             self.resolve_and_keep(&build, |newest| newest.id == id, progress).await?;
         }
@@ -123,6 +130,8 @@ impl Agent {
         .await
     }
 
+    /// Verifies the stored bundle of a build, and puts its files into the cache. Returns `false` if
+    /// the repository has no such bundle.
     pub(crate) async fn fetch_bundle(
         &self,
         verb: FetchBundle,

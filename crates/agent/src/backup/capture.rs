@@ -304,7 +304,8 @@ impl Agent {
         Ok(Box::new(MemberSource { source, member }))
     }
 
-    /// It changes no data, so it takes no lock.
+    /// Lets the primary write a checkpoint, if the backup of a replica would otherwise contain much
+    /// WAL. This changes no data, so it takes no lock.
     pub(crate) async fn shorten_replica_backup(
         &self,
         verb: ShortenReplicaBackup,

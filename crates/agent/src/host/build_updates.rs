@@ -4,6 +4,9 @@
 //! A build is a release of an engine or a library that Mainstay installs itself. The channel is the
 //! server that has their packages, and a catalogue is the list of builds that comes with a version
 //! of Mainstay.
+//!
+//! A recipe names packages in signed APT repositories. An unresolved build stands for the newest
+//! packages of a recipe, which are not chosen yet.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -40,6 +43,8 @@ impl Agent {
         channel.search(&builds, verb.checks_packages, (self.config.clock)()).await
     }
 
+    /// Finds out what the repositories of an unresolved build offer now, and returns the updated
+    /// list of all builds.
     pub(crate) async fn probe_build(
         &self,
         verb: ProbeBuild,
@@ -55,6 +60,7 @@ impl Agent {
         Ok(self.build_entries())
     }
 
+    /// Returns the builds `verb.ids`, with each unresolved one replaced by its newest packages.
     pub(crate) async fn resolve_recipes(
         &self,
         verb: ResolveRecipes,
@@ -63,14 +69,15 @@ impl Agent {
         let mut builds =
             verb.ids.iter().map(|id| self.find_build(id)).collect::<Result<Vec<_>>>()?;
         for build in builds.iter_mut().filter(|build| build.is_unresolved()) {
-            // Checked before the download that it would waste.
+            // This is checked first, so that nothing is downloaded for an unsupported build.
             mainstay_builds::require_supported(build, self.installs.dir())?;
             *build = self.resolve_and_keep(build, |_| true, &context.progress).await?;
         }
         Ok(builds)
     }
 
-    /// Returns the build that the recipe of `build` gives now, and saves it if it `is_wanted`.
+    /// Returns the newest build of the recipe of `build`. If `is_wanted` accepts that build, its
+    /// description and its signed indexes are saved.
     pub(crate) async fn resolve_and_keep(
         &self,
         build: &Build,
@@ -100,6 +107,7 @@ impl Agent {
             return Ok(Done {});
         }
         let channel = Channel::new(&self.config.catalogue, &self.installs, &context.progress)?;
+        // If a recipe has the backup's packages, an unresolved build of that recipe is used.
         let build = match self.config.catalogue.stand_in(&verb.id, &verb.packages) {
             Some(unresolved) => unresolved,
             None => channel.resolve(&verb.id, &verb.packages).await?,
@@ -111,7 +119,8 @@ impl Agent {
     }
 
     /// Saves the control plane's list of builds, `verb.found`. Returns the builds from backups and
-    /// APT repositories that are installed and not in that list yet, so that the control plane can add them.
+    /// APT repositories that are installed and not in that list yet, so that the control plane can
+    /// add them.
     pub(crate) async fn share_builds(
         &self,
         verb: ShareBuilds,

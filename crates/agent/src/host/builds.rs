@@ -4,6 +4,9 @@
 //! A build is a release of an engine or a library that Mainstay unpacks into its own directory,
 //! independently of the machine's package manager. The channel is the server that has the packages
 //! of builds, and the catalogue is the list of builds that comes with Mainstay.
+//!
+//! A recipe names packages in signed APT repositories. An unresolved build stands for the newest
+//! packages of a recipe, which are not chosen yet.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -80,15 +83,17 @@ impl Agent {
             .collect()
     }
 
+    /// Describes the builds that users can choose on this host.
     pub(crate) fn build_entries(&self) -> Vec<EngineBuild> {
         let known = self.known_builds();
-        let is_at_hand = |build: &&Build| {
+        let needs_no_download = |build: &&Build| {
             !build.is_unresolved()
                 && (self.installs.is_installed(build)
                     || self.installs.cache.missing(build).is_empty())
         };
         let recipe = |build: &Build| build.apt.as_ref().map(|source| source.recipe.clone());
-        let resolved: Vec<String> = known.iter().filter(is_at_hand).filter_map(recipe).collect();
+        let resolved: Vec<String> =
+            known.iter().filter(needs_no_download).filter_map(recipe).collect();
         // An unresolved build is offered only until this host has a build of its recipe.
         let is_offered = |build: &&Build| {
             !build.is_unresolved() || recipe(build).is_none_or(|id| !resolved.contains(&id))

@@ -1,4 +1,7 @@
 //! Finds the installed versions of engines: packages of the machine, and builds.
+//!
+//! A build is a release that Mainstay has installed itself. A version that is pinned to its builds
+//! ends with their IDs, as in `18.6+3fa9c1d2e4b5`.
 
 use crate::agent::Agent;
 use mainstay_drivers::{
@@ -47,6 +50,7 @@ impl Agent {
             return ExtensionFaults::default();
         };
         let look_up = || {
+            // Only the entry's advisories are used, so the other arguments are placeholders.
             let entry = self.config.catalogue.entry(&self.find_build(id).ok()?, &[], true, 0);
             Some(entry.extension_advisories.into())
         };

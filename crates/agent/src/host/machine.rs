@@ -143,6 +143,7 @@ impl Agent {
             parameters,
             refusals: BTreeMap::new(),
             own_units,
+            // `app.name` is only a sample name of an application's own parameter.
             accepts_custom: engine.custom_parameter("app.name").is_some(),
             other_parameters: engine.info().other_parameters.map(Into::into),
         };

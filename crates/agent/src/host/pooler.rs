@@ -83,7 +83,8 @@ impl Agent {
         let pooler = self.pooler(&verb.engine)?;
         let package_user =
             self.installed_engine(self.engine(&verb.engine)?.as_ref(), &verb.version).await?.user;
-        // The pooler of the cluster's own build comes before the host's, and any other build's after.
+        // The program is searched first in the configured directories and the cluster's own builds,
+        // then on the machine, and last in the other builds.
         let own_builds =
             build_ids(&verb.version).into_iter().filter_map(|id| self.find_build(id).ok());
         let homes = own_builds.map(|build| self.installs.home(&build));

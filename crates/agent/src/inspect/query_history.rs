@@ -210,8 +210,8 @@ impl QueryHistoryFiles {
         let mut sum: Option<QueryStats> = None;
         let mut points = vec![];
         for Interval { from, to, queries } in self.intervals((since, until), latest) {
-            // Only an interval that is not full has all queries that ran in it.
-            // In a full one, the calls and seconds of an absent query are unknown, not zero.
+            // An interval with fewer than `TOP_COUNT` queries lists all that ran in it.
+            // In any other, the calls and seconds of an absent query are unknown, not zero.
             let mut figures = (queries.len() < TOP_COUNT).then_some((0, 0.0));
             let is_in_period = to > since && from < until;
             if let Some(query) = queries.into_iter().find(|query| query.id == id) {

@@ -1,5 +1,8 @@
 //! Probes an engine for the failover state machine, and performs the machine's actions on it, such
 //! as start, promote, follow and fence.
+//!
+//! Replicas of MySQL and MariaDB acknowledge writes only with a grant, a permission from the
+//! primary's agent. The module `grants` polls them for their positions.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -52,8 +55,8 @@ pub(super) fn should_serve(record: &Record) -> bool {
     record.initialised && !record.fenced && record.wanted == DesiredRunState::Running
 }
 
-/// Reads a primary through its session. The positions of replicas that need grants are those of the
-/// last polls.
+/// Observes a primary through its open session. For replicas that need grants, the positions come
+/// from the last polls.
 async fn observe_primary(
     failover_node: &FailoverNode,
     members: &ClusterMembers,
@@ -66,6 +69,8 @@ async fn observe_primary(
         |(id, node): (&NodeId, &MemberNode)| Some((id.clone(), Some(*confirmed.get(&node.name)?)));
     replicas.extend(members.nodes.iter().filter_map(by_name));
     let state = monitor.ack_state().await?;
+    // A replica does not acknowledge what it had before it connected. Writes that wait for that are
+    // released here.
     let received = failover_node.acknowledged_position();
     if let Some(received) = received.filter(|received| *received >= position.bytes) {
         monitor.release_writes(received).await?;
@@ -92,7 +97,8 @@ impl Agent {
         let observe_through = async |monitor: &dyn ReplicationMonitor| {
             with_timeout(observe_primary(failover_node, members, monitor)).await
         };
-        // Without grants, such a primary does not know what its replicas have.
+        // An engine with grants learns its replicas' positions only from polls, so its session is
+        // of no use while no grants are needed.
         let is_monitored = self.ack_grants(&record.plan.engine).is_none()
             || failover_node.machine.lock().needs_grants(members);
         if !is_monitored {

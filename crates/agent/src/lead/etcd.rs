@@ -49,7 +49,8 @@ impl Agent {
         if !setup.own.as_ref().is_some_and(|own_host| setup.coordination.etcd.contains(own_host)) {
             return self.remove_etcd().await;
         }
-        // A clone has the member's name and data, and would vote in its place.
+        // A machine that lacks this host's address may be a clone of the host. It has the member's
+        // name and data, and would vote in its place.
         if self.config.runtime.inspect(&id).await?.state != InstanceState::Running
             && self.missing_address().is_none()
         {

@@ -40,17 +40,18 @@ impl Agent {
         self.require_supported_etcd_package().await?;
         if Path::new("/run/systemd/system").exists() {
             // The package would start a server of its own, without a password.
-            self.run_as_root(SYSTEMCTL, "mask etcd.service").await?;
+            self.run_command(SYSTEMCTL, "mask etcd.service").await?;
         }
-        let mut installed = self.run_as_root(APT, INSTALL_ARGS).await;
+        let mut installed = self.run_command(APT, INSTALL_ARGS).await;
         // The lists of packages may be missing, old, or locked.
         for attempt in 0..UPDATE_ATTEMPTS {
             if installed.is_err() {
                 tokio::time::sleep(Duration::from_secs(5 * attempt)).await;
                 context.progress.start_phase("updating the lists of packages");
-                let _ = self.run_as_root(APT, "-q update").await;
+                // If the update fails, the install below reports what is wrong.
+                let _ = self.run_command(APT, "-q update").await;
                 self.require_supported_etcd_package().await?;
-                installed = self.run_as_root(APT, INSTALL_ARGS).await;
+                installed = self.run_command(APT, INSTALL_ARGS).await;
             }
         }
         installed.map(|_| Done {})
@@ -68,7 +69,7 @@ impl Agent {
         args: &str,
         label: &str,
     ) -> Result<()> {
-        let output = self.run_as_root(program, args).await.unwrap_or_default();
+        let output = self.run_command(program, args).await.unwrap_or_default();
         let version = output.lines().find_map(|line| line.trim().strip_prefix(label));
         match version
             .filter(|version| version.starts_with(|c: char| c.is_ascii_digit()))
@@ -82,7 +83,7 @@ impl Agent {
     }
 
     /// Runs a command as the agent's own user, and returns its output. `args` is split at spaces.
-    async fn run_as_root(&self, program: &str, args: &str) -> Result<String> {
+    async fn run_command(&self, program: &str, args: &str) -> Result<String> {
         let env = [
             ("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"),
             ("DEBIAN_FRONTEND", "noninteractive"),

@@ -1,6 +1,11 @@
-//! Polls the replicas of a primary that cannot name those whose acknowledgement counts, and answers
-//! such polls. A poll gives or ends the replica's grant to acknowledge writes, and returns what the
-//! replica has received.
+//! Polls the replicas of a MySQL or MariaDB primary, and answers such polls.
+//!
+//! Such a primary counts the acknowledgement of any replica that sends one. So a replica sends none
+//! without a grant, which is a permission from the primary's agent. Each poll gives or ends the
+//! grant, and returns the position that the replica has received.
+//!
+//! Each answer has a ticket, a number that grows with each poll that gives no grant. A grant must
+//! carry the current ticket, so that a delayed poll cannot renew a grant that has ended.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -25,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(400);
 /// whether its grant has changed.
 const SHORT_INTERVAL: Duration = Duration::from_millis(50);
 /// Polls are frequent for this long after a change of the grant.
-const HURRY: Duration = Duration::from_secs(3);
+const FAST_POLLING_PERIOD: Duration = Duration::from_secs(3);
 const POLL_TIMEOUT: Duration = Duration::from_secs(4);
 /// A replica whose last answer is older does not count as connected.
 const MAX_ANSWER_AGE: Duration = Duration::from_secs(2);
@@ -50,7 +55,9 @@ impl FailoverNode {
         answers.filter(|answer| answer.acknowledges).filter_map(|answer| answer.received).max()
     }
 
-    /// Compares the state of the primary, read after `asked_at`, with the answers of its replicas.
+    /// Finds out whose acknowledgements the primary counts. If it counts more connections than
+    /// there are replicas with a grant, a foreign client acknowledges writes. `state` was read
+    /// after `asked_at`, in milliseconds since the boot.
     pub fn judge_acknowledgers(&self, state: AckState, asked_at: u64) -> Acknowledgers {
         let answers = self.recent_answers();
         let replicas = answers.iter().filter(|(_, answer)| answer.acknowledges);
@@ -116,15 +123,20 @@ impl Agent {
                 }
             }
             last = answer.unwrap_or(PolledReplica { received: None, ..last });
+            // The next poll comes sooner while a new grant is not in effect, as writes may wait for
+            // it. Any change of the wanted grant ends the pause.
             let is_awaited = machine.lock().wants_grant(&replica, true) && !last.acknowledges;
-            let hurries = is_awaited && changed_at.elapsed() < HURRY;
+            let polls_fast = is_awaited && changed_at.elapsed() < FAST_POLLING_PERIOD;
             let was_wanted = machine.lock().wants_grant(&replica, true);
             let change = async {
                 while machine.lock().wants_grant(&replica, true) == was_wanted {
                     sleep(SHORT_INTERVAL).await;
                 }
             };
-            if timeout(if hurries { SHORT_INTERVAL } else { POLL_INTERVAL }, change).await.is_ok() {
+            if timeout(if polls_fast { SHORT_INTERVAL } else { POLL_INTERVAL }, change)
+                .await
+                .is_ok()
+            {
                 changed_at = Instant::now();
             }
         }
@@ -139,6 +151,7 @@ impl Agent {
         replica: &NodeId,
         grant: Option<u64>,
     ) -> Result<PolledReplica> {
+        // A grant is saved before it is sent, so that a restarted agent knows of it.
         if !failover_node.applied.lock().await.durable.grants.contains(replica) && grant.is_some() {
             self.save_and_set_gates(failover_node).await?;
         }
@@ -154,6 +167,8 @@ impl Agent {
         reply.unwrap_or_else(|_| Err(Error::timed_out("the replica's agent did not answer")))
     }
 
+    /// Answers a poll on the replica's host. It turns the replica's acknowledgements on or off,
+    /// unless the poll has an outdated ticket.
     pub(crate) async fn poll_replica(
         &self,
         verb: PollReplica,

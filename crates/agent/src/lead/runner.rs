@@ -126,8 +126,9 @@ impl Agent {
         loop {
             let has_lapsed = failover_node.has_lapsed.swap(false, Relaxed);
             let at = (self.config.clock)();
+            // The state machine reports a lease that ends at 0 once the node has lost its role.
             let has_lost = failover_node.machine.lock().own_gate() == OwnGate::Until(0);
-            // The pause lets the gateway close all of them first.
+            // The pause lets the gateway close all connections before they are counted.
             sleep(SHORT_PROBE_INTERVAL).await;
             let record = has_lapsed.then(|| self.registry.get(&failover_node.id).ok()).flatten();
             let Some(plan) = record.map(|record| record.plan) else { continue };
@@ -248,6 +249,8 @@ impl Agent {
         if !are_gates_current && may_set_gates {
             let (before, _) = applied.gates.take().unwrap_or_default();
             self.config.endpoint.set_gates(&failover_node.id, &gates).await?;
+            // Only the node's own gate has `freezes`. If its lease has expired, the gateway has
+            // closed connections, which `report_closed_connections` counts.
             if before.iter().chain(&gates).any(|gate| gate.freezes && gate.until <= boot_time()) {
                 failover_node.has_lapsed.store(true, Relaxed);
             }

@@ -68,7 +68,8 @@ pub(crate) struct FailoverNode {
     pub sealing: tokio::sync::Mutex<()>,
     /// Set when the node's own gate has closed, until its closed connections were counted.
     pub has_lapsed: std::sync::atomic::AtomicBool,
-    /// On a primary whose replicas need grants, their answers.
+    /// On a primary, the answers of replicas that acknowledge writes only with its permission. See
+    /// the module `grants`.
     pub poll_answers: Mutex<PollAnswers>,
     /// On such a replica, the session that answers its primary's polls.
     pub replica_link: tokio::sync::Mutex<Option<Box<dyn ReplicaLink>>>,

@@ -108,6 +108,7 @@ impl Agent {
                 )
                 .await?;
             }
+            // The new state machine keeps only the saved state that describes the engines.
             *failover_node.machine.lock() =
                 self.new_machine(&failover_node.id, before.of_engines());
             self.save_and_set_gates(&failover_node).await?;

@@ -192,6 +192,8 @@ impl Agent {
         let timing = self.failover_timing();
         let mut machine = FailoverMachine::new(node.clone(), durable, timing, boot_time());
         let record = self.registry.get(node);
+        // An engine with grants, such as MySQL, discards at a restart what a replica has received
+        // and not applied.
         machine.loses_received =
             record.is_ok_and(|record| self.ack_grants(&record.plan.engine).is_some());
         machine

@@ -78,7 +78,9 @@ impl Agent {
         Ok(Done {})
     }
 
-    /// It takes no lock, as the restarts before it have a newer generation than their operation.
+    /// Updates the primary's extensions to the versions of its build, and returns a warning for
+    /// each one that fails. It does not call `lock_node`, which would refuse it as outdated: the
+    /// upgrade's restarts of the node have a newer generation than the upgrade itself.
     pub(crate) async fn update_extensions(
         &self,
         verb: UpdateExtensions,

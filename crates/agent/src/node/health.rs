@@ -33,7 +33,7 @@ const PAUSE_AFTER_WARNING: Duration = Duration::from_secs(30);
 
 /// This check connects to every database, and its result rarely changes.
 const EXTENSIONS_PAUSE: Duration = Duration::from_secs(60);
-/// Every probe carries these, so it names only the first few.
+/// How many outdated extensions are named. The list is short, as every probe carries it.
 const MAX_OUTDATED_EXTENSIONS: usize = 5;
 
 /// The background checks of each node, with their latest results.
@@ -161,7 +161,7 @@ impl HealthResults {
             }),
             _ => Some(vec![]),
         };
-        // Advisories are known only for builds.
+        // Advisories are known only for builds that Mainstay has installed itself.
         if observation.role == Some(NodeRole::Primary) && is_pinned(&node.plan.version) {
             let check = || check_extensions(engine.clone(), node.clone());
             let Some(created) = process.extensions.latest(&node.plan.name, check) else { return };
@@ -172,7 +172,8 @@ impl HealthResults {
     }
 }
 
-/// Selects the extensions whose faults only the database still has, and not the node's build.
+/// Selects the extensions whose version in the database has known faults that the node's build has
+/// fixed, so that an update of the extension removes them.
 fn outdated(
     created: Vec<CreatedExtension>,
     node: &Node,

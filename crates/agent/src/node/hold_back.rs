@@ -1,6 +1,10 @@
 //! Holds back the start of a primary if a replica has writes that the primary's files lack. Such a
 //! primary would serve old data, and its replicas would copy that or stop following. Failover
 //! treats it like a primary that does not start.
+//!
+//! A history identifies one line of WAL, such as a timeline or a replication ID. Only positions of
+//! the same history can be compared. `DataOnDisk::Snapshot` means files without a log of later
+//! writes, such as an RDB file. A record's `stop` is set if the node was stopped on purpose.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -72,7 +76,8 @@ impl Agent {
         context: &CallContext,
     ) -> Result<()> {
         let record = self.registry.get(id)?;
-        // An operation has given such a node other data on purpose.
+        // A stopped node without a recorded stop or hold was given other data on purpose, for
+        // example by a restore.
         let has_new_data = record.wanted == DesiredRunState::Stopped
             && record.stop.is_none()
             && record.held_back.is_none();

@@ -210,8 +210,9 @@ impl Agent {
         .await
     }
 
-    /// Fails if the data differs, or if the source was written to since the mark. The reply also
-    /// has the command that makes the source writable again.
+    /// Fails if the data differs, or if the source was written to since the mark. `verb.quickly`
+    /// shortens the comparison in a cutover, when the content has just been verified. The reply
+    /// also has the command that makes the source writable again.
     pub(crate) async fn compare_source(
         &self,
         verb: CompareSource,

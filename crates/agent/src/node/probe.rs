@@ -99,7 +99,8 @@ impl Agent {
         };
         let is_data_lost = loss.is_some();
         let is_unverified = self.has_unverified_data(plan).await?;
-        // The order matters: a hold, and then a loss of data, explain best why no process runs.
+        // The order matters. If no process runs, the best explanation is a held-back start (see
+        // `hold_back`), and the next best is a loss of data.
         let observation = match instance.state {
             InstanceState::Stopped | InstanceState::Crashed { .. }
                 if let Some(hold) = record.held_back.clone() =>

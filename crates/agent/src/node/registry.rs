@@ -78,7 +78,7 @@ pub(crate) struct Record {
     /// How the node was stopped. It is forgotten when the node starts or gets other data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop: Option<Stop>,
-    /// The history of the node's WAL positions when it last ran as the primary, if that is known.
+    /// The timeline or replication ID of the node when it last ran as the primary, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<String>,
     /// The engine's `service_revision` at the last start. Versions before 0.3.0 did not record it.

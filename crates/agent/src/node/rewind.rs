@@ -6,6 +6,9 @@
 //!
 //! In a request, `aside` names the directory with the old data, and `work` the directory in which
 //! it is changed. In a result, `kept_in` names the directory in which old data remains.
+//!
+//! Some pages are verified only later, while the node runs. Until then, the data directory has the
+//! file `UNVERIFIED_FILE`.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -201,6 +204,8 @@ impl Agent {
         self.rewinder(&verb.plan)?.scan_pages(&node, verb.from).await.map(Some)
     }
 
+    /// Compares the doubtful pages that `scan_pages` found on a rewound node with those of this
+    /// node.
     pub(crate) async fn compare_pages(
         &self,
         verb: ComparePages,
@@ -218,7 +223,7 @@ impl Agent {
         }
     }
 
-    /// Whether the node's data has the mark of a rewind. Its server need not run.
+    /// Whether the node's data was rewound and is not verified yet. Its server need not run.
     pub(crate) async fn has_unverified_data(&self, plan: &NodePlan) -> Result<bool> {
         if !self.engine(&plan.engine).is_ok_and(|engine| engine.capabilities().rewind.is_some()) {
             return Ok(false);

@@ -71,7 +71,7 @@ impl Agent {
         let wanted = node.plan.tuning();
         let fallback = record
             .runs_with
-            .map(|last_good| with_custom_of(engine, last_good, &wanted))
+            .map(|last_good| with_custom_parameters_of(engine, last_good, &wanted))
             .filter(|settings| *settings != wanted);
         let attempt = if fallback.is_some() { Attempt::Trial } else { Attempt::Final };
         let first_error = match self.launch(engine, node, context, start, attempt).await {
@@ -164,7 +164,7 @@ impl Agent {
 
 /// Returns `previous` with the application's own parameters of `wanted`. Those cannot fail a start,
 /// and may be secrets, which must not be reported among the refused settings.
-fn with_custom_of(
+fn with_custom_parameters_of(
     engine: &dyn Engine,
     mut previous: EngineConfig,
     wanted: &EngineConfig,

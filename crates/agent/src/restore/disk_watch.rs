@@ -32,7 +32,7 @@ pub(super) enum RestorePurpose {
     Additional,
     /// The data replaces that of its own cluster, and may be the only way to get the cluster back.
     Replacement,
-    /// The old data is overwritten, so a stop leaves the node without any.
+    /// The old data is overwritten, so a stopped restore leaves the node without any data.
     Overwrite,
 }
 

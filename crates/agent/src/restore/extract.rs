@@ -55,6 +55,8 @@ impl Agent {
         }
         let target = self.running_node(&verb.target).await?;
         let mut facts = verb.facts;
+        // With `replays`, the data is that of a point in time after the backup. The backup's list
+        // of unlogged tables may be outdated by then.
         if verb.replays {
             extractor.check_replay(&target, &facts, &verb.part).await?;
             facts.unlogged.clear();

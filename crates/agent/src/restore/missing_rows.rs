@@ -23,6 +23,7 @@ use mainstay_rpc::verbs::{
     CheckMissingRows, CommitMissingRows, Done, EndMissingRows, FindMissingRows,
 };
 
+/// Returns the key of the open transaction. `rows.stage` is a name that is unique to one restore.
 fn transaction_key(target: &NodePlan, rows: &MissingRowsSpec) -> String {
     format!("{} {}", target.id, rows.stage)
 }
@@ -46,6 +47,8 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Counts the missing rows. With `verb.insert`, it inserts them, and keeps the transaction open
+    /// for [`Agent::commit_missing_rows`].
     pub(crate) async fn find_missing_rows(
         &self,
         verb: FindMissingRows,
@@ -94,7 +97,8 @@ impl Agent {
             return cancellable_with_heartbeat(progress, ACTION, count).await;
         }
         let key = transaction_key(&verb.target, &verb.rows);
-        // A repeated call would wait for the locks of its own earlier transaction.
+        // Dropping a transaction rolls it back. A repeated call would otherwise wait for the locks
+        // of its own earlier transaction.
         drop(self.transactions.take(&key));
         let insert = restorer.insert_rows(source, &target, &verb.rows, progress);
         let (inserted, transaction) = cancellable_with_heartbeat(progress, ACTION, insert).await?;
@@ -102,6 +106,7 @@ impl Agent {
         Ok(inserted)
     }
 
+    /// Commits the inserted rows. Returns `false` if their transaction is no longer open.
     pub(crate) async fn commit_missing_rows(
         &self,
         verb: CommitMissingRows,

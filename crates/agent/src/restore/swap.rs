@@ -97,6 +97,8 @@ fn exchange(root: &Root, incoming: &str, outgoing: &str, owner: Option<&Owner>) 
 }
 
 impl Agent {
+    /// Copies the running node's data to the directory `verb.label`, ready for a swap. The copy
+    /// gets an etcd revision above all that clients have seen.
     pub(crate) async fn stage_raised_revision(
         &self,
         verb: StageRaisedRevision,

@@ -93,8 +93,8 @@ impl Agent {
         Ok(UpgradePlan { version, restart_only, settings, warnings, minor })
     }
 
-    /// Asks the engine whether the node's build could use the data again after a restart with the
-    /// build `to`.
+    /// Returns a warning if the node's current build cannot use the data any more once the version
+    /// `to` has run on it.
     async fn one_way_warning(&self, plan: &NodePlan, to: &str) -> Result<Option<String>> {
         let upgrades = self.engine(&plan.engine)?.capabilities().upgrades;
         let Some(upgrades) = upgrades.filter(|_| is_pinned(&plan.version)) else { return Ok(None) };
@@ -103,8 +103,9 @@ impl Agent {
         Ok(upgrades.one_way_warning(&node, &patched))
     }
 
-    /// Returns the APT repositories of the version's build and its package of ICU, whose name has
-    /// the major version. Conda's packages have neither. Returns `None` for those of the machine.
+    /// Returns a value that differs between versions that may sort text differently: the APT
+    /// repositories of the build, and the name of its ICU package, which has ICU's major version.
+    /// The list is empty for a build from conda-forge. `None` stands for a package of the machine.
     fn origin(&self, version: &str) -> Option<Vec<String>> {
         let Ok(build) = self.find_build(build_ids(version).first()?) else { return Some(vec![]) };
         let repositories = build.indexes().iter().map(|index| &index.repository);

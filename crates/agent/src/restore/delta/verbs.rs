@@ -180,6 +180,8 @@ impl Agent {
         self.save_stage_marker(staged, Stage::Fetching).await?;
         let root = self.volumes.verified_root(&verb.plan)?;
         root.ensure_dir(staged.label.as_str(), staged.owner.as_ref())?;
+        // This sink writes nothing, and only syncs at the end. It is opened before the first write,
+        // so that its sync reports every failed write.
         let sink = Arc::new(DirectorySink::new(root.open(staged.label.as_str())?, None, |_| None));
         let layout = self.arrange(&staged.node, storage, &verb.snapshot, basis, &progress).await?;
         let bytes = layout.bytes();
