@@ -330,7 +330,8 @@ async fn authorize(
     })
 }
 
-/// The ETags in `If-Match`, without quotes. Weak ETags never match.
+/// The ETags in `If-Match`, without quotes. Weak ETags never match, and neither does `?`, which
+/// stands for a header that is not text.
 fn if_match(headers: &HeaderMap) -> Option<Vec<String>> {
     let text = headers.get(header::IF_MATCH)?.to_str().unwrap_or("?");
     Some(text.split(',').map(|etag| etag.trim().trim_matches('"').to_string()).collect())

@@ -1,5 +1,8 @@
 //! The one handler of all routes. It calls the route's function, shows the plan for a dry run, and
 //! applies it otherwise.
+//!
+//! A route's row is its line in the table of routes. A [`Visitor`] is the context of any request,
+//! and a [`Call`] that of a request with an authorized user or token and a project.
 
 use crate::{
     Endpoint,
@@ -53,8 +56,8 @@ impl Http {
         value.ok_or_else(|| Error::internal(format!("the path has no parameter {name}")))
     }
 
-    /// `Body` is the type in the route's row. A function that also accepts `null` takes it as an
-    /// `Option`.
+    /// Parses the request body as `T`. The bound only checks `T` against `Body`, the type in the
+    /// route's row: `T` is either `Body`, or `Option<Body>` if the route also accepts `null`.
     pub fn body<Body, T: From<Body> + DeserializeOwned>(&self) -> Result<T> {
         body::read(&self.parts.headers, &self.body)
     }
@@ -90,9 +93,11 @@ pub enum Work {
     Response(BoxFuture<'static, Result<Response>>),
 }
 
+/// Reads a route's arguments from the request, and passes them to the route's function.
 pub type Start = fn(&Http) -> Result<Work>;
 
-/// What a route's function can return. `Kind` only keeps the implementations apart.
+/// What a route's function can return. The parameter `Kind` only keeps the implementation for all
+/// `IntoReply` types from overlapping with the other two.
 pub trait Output<Kind>: Sized {
     fn work(future: impl Future<Output = Result<Self>> + Send + 'static) -> Work;
 }
@@ -156,6 +161,7 @@ async fn handle(route: Route, shared: ApiState, request: Request) -> Answer {
     let is_dry_run = http.visitor.query.is_true("dry_run");
     let plan = match (route.start)(&http)? {
         Work::Plan(plan) => plan.await?,
+        // A function without a plan of its own gets one that shows only the route's summary.
         Work::Reply(reply) => Plan::new(Preview::new(route.summary), reply),
         Work::Response(_) if is_dry_run => {
             return Err(Error::internal("this route has no dry run").into());

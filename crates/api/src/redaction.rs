@@ -1,8 +1,9 @@
 //! Removes from responses what their caller may not see.
 //!
-//! Only admins get the text that is marked as sensitive. A token that is limited to copies of a
-//! cluster gets no messages from engines, agents and storages at all, as they can quote rows that
-//! are not masked yet, or name other objects.
+//! A message has its sensitive parts between two marks (see [`sensitive`]), and only admins get
+//! those parts. A token that is limited to copies of a cluster gets no messages from engines,
+//! agents and storages at all, as they can quote rows that are not masked yet, or name other
+//! objects.
 
 use crate::{
     audit::AuditedRequest,

@@ -213,7 +213,7 @@ async fn send_within(
 ) -> Result<(), ConsoleEnded> {
     let text = serde_json::to_string(output)
         .map_err(|_| ConsoleEnded::new(ErrorCode::Failed, "a response could not be written"))?;
-    // Only admins have a terminal.
+    // Only admins have a terminal, so the sensitive text in messages is revealed.
     let is_message = matches!(
         output,
         ConsoleOutput::Error(_) | ConsoleOutput::Notice { .. } | ConsoleOutput::Ended(_)

@@ -59,6 +59,7 @@ pub(crate) async fn follow_changes(http: Http) -> Result<Response> {
         subscription.missed.into_iter().map(|feed_event| to_sse_event(&shared, &feed_event)),
     );
     let mut heartbeat = interval(HEARTBEAT);
+    // Otherwise the first tick would come at once.
     heartbeat.reset();
     let shutdown = shared.shutdown.clone();
     let start = Listener { shared, ready, live: subscription.live, heartbeat };
