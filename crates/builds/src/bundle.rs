@@ -1,8 +1,8 @@
 //! Files that bring builds to a machine without internet: bundles, and the archives of engines'
 //! makers.
 //!
-//! A bundle is a tar file with the entries of its builds first, and then each package and signed
-//! index under its SHA-256.
+//! A bundle is a tar file. The entries of its builds, which describe them in JSON, come first. Each
+//! package and signed index follows under its SHA-256.
 
 use crate::{
     apt::{repositories::Repositories, verify::verify_signed},

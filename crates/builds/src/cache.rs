@@ -77,6 +77,7 @@ impl Cache {
 
     /// Whether the cache has the signed indexes of the build, if it has any.
     pub(crate) fn has_indexes(&self, build: &Build) -> bool {
+        // The packages come first in this list, and the indexes follow.
         build.bundled_files().skip(build.files.len()).all(|file| self.is_intact(file))
     }
 

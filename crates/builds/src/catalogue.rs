@@ -1,4 +1,8 @@
 //! The catalogue: the builds that can be downloaded, with their advisories and replacements.
+//!
+//! A build is one version of an engine, as a fixed set of packages. A recipe of an APT repository
+//! names packages without versions. Until these are chosen, an unresolved build stands for the
+//! recipe. A probe asks the repositories which build the recipe gives now.
 
 use crate::{
     advisories::Advisory,
@@ -40,8 +44,9 @@ impl Catalogue {
         self.repositories = repositories;
     }
 
-    /// Returns the unresolved build for a backup whose build had packages with these paths. It has
-    /// the ID of that build. Returns `None` if no recipe has such packages.
+    /// Finds the recipe of the build `id` that a backup names, by the `paths` of that build's
+    /// packages. Returns the recipe's unresolved build under that ID, or `None` if no recipe has
+    /// such packages.
     pub fn stand_in(&self, id: &str, paths: &[String]) -> Option<Build> {
         let has = |package: &str| paths.iter().any(|path| path.contains(&format!("/{package}_")));
         let has_repository =
@@ -51,6 +56,7 @@ impl Catalogue {
             recipe.packages.iter().all(|package| has(package))
                 && recipe.repositories.iter().any(has_repository)
         });
+        // The recipe that names the most packages fits best.
         let recipe = recipes.max_by_key(|recipe| {
             (recipe.packages.len(), has_repository(&recipe.repositories[0]))
         })?;
@@ -65,10 +71,11 @@ impl Catalogue {
             Some((&recipe.repositories, &recipe.packages[0], series(&build.version)))
         };
         for index in 0..builds.len() {
-            let Some(own) = origin(&builds[index]).filter(|_| builds[index].is_unresolved()) else {
+            let Some(wanted) = origin(&builds[index]).filter(|_| builds[index].is_unresolved())
+            else {
                 continue;
             };
-            let related = builds.iter().filter(|other| origin(other).as_ref() == Some(&own));
+            let related = builds.iter().filter(|other| origin(other).as_ref() == Some(&wanted));
             let newest = related.map(|other| &other.version).max_by(|a, b| compare_versions(a, b));
             if let Some(newest) = newest.cloned() {
                 builds[index].version = newest;
@@ -125,6 +132,7 @@ impl Catalogue {
     ) -> EngineBuild {
         let replaced_by = self.recipes.replacement(build, known).map(|next| next.id.clone());
         let recipe = self.repositories.recipe_of(build).ok();
+        // An unresolved build has no packages yet, so its recipe's estimates are used.
         let estimate = recipe.filter(|_| build.is_unresolved());
         let download_bytes = estimate.map_or(download_bytes, |recipe| recipe.download_bytes);
         let source = match recipe {
@@ -147,11 +155,11 @@ impl Catalogue {
         let applies = |advisory: &&Advisory| advisory.applies(probed.unwrap_or(build), last_seen);
         for advisory in self.advisories.iter().filter(applies) {
             entry.advisories.push(advisory.message());
-            let holes = match advisory.extension.clone() {
+            let vulnerability_list = match advisory.extension.clone() {
                 Some(feature) => entry.feature_vulnerabilities.entry(feature).or_default(),
                 None => &mut entry.vulnerabilities,
             };
-            holes.extend(advisory.vulnerability());
+            vulnerability_list.extend(advisory.vulnerability());
             if let Some(extension) = advisory.extension.clone() {
                 entry.extension_advisories.entry(extension).or_default().push(advisory.message());
             }

@@ -160,6 +160,7 @@ impl<'a> ChannelClient<'a> {
                 _ => break,
             }
         }
+        // The status is still 0 if no address has answered.
         if let Some(e) = failure.filter(|_| status == 0) {
             return Err(e);
         }

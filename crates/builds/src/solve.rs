@@ -268,6 +268,7 @@ fn assemble_build(
         arch: base.build.arch.clone(),
         extensions: base.recipe.extensions.clone(),
         license: entry.and_then(|entry| entry.license.as_deref()).map(sanitize).unwrap_or_default(),
+        // An estimate: the unpacked size grows with the size of the packages.
         disk_bytes: (base.build.disk_bytes as f64 * bytes(&files) / bytes(&base.build.files))
             as u64,
         check: base.recipe.check.clone(),

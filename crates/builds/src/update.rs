@@ -1,5 +1,5 @@
-//! Searches the conda channel and the APT repositories for builds that are in no catalogue: updates of known builds, and
-//! the build that a backup lists.
+//! Searches the conda channel and the APT repositories for builds that are in no catalogue: updates
+//! of known builds, and the build that a backup lists.
 
 use crate::{
     apt::{
@@ -62,7 +62,8 @@ impl<'a> Channel<'a> {
                 Some(build) => Some(self.download_index(&build.arch).await.map(Arc::new)),
                 None => None,
             };
-        // A channel that is down must not keep the fixes of the repositories away.
+        // If some builds come from APT repositories, a failure ends only the search for its own
+        // build. A conda channel that is down then does not hide the updates of the others.
         let has_repositories = builds.iter().any(|build| build.apt.is_some());
         let progress = self.source.progress;
         let mut resolver =

@@ -10,7 +10,7 @@ use mainstay_model::{
 use memchr::memmem;
 use std::{collections::HashMap, io::Read, ops::Range};
 
-/// Debian's list has a tenth of this.
+/// The most that is read of a decompressed list of packages. Debian's list has a tenth of this.
 const MAX_LIST_BYTES: u64 = 512 << 20;
 
 /// One version of a package in a repository.

@@ -1,4 +1,5 @@
-//! A recipe names the main packages of a build. This file also says which build replaces another.
+//! A recipe names the main APT packages of an engine, without versions. Resolving it chooses their
+//! newest versions, which gives a build. This file also says which build replaces another.
 
 use super::index::Candidate;
 use crate::entry;
@@ -23,21 +24,25 @@ pub(crate) struct Recipe {
     /// The name of the engine.
     pub name: String,
     title: String,
-    /// The version that the repository had last. It selects the series: 17 by 17.12, 8.1 by 8.1.1.
+    /// The last known version in the repository. Builds stay in its series: 17 for 17.12, 8.1 for
+    /// 8.1.1.
     pub version: String,
     #[serde(default)]
     license: String,
-    /// The first one gives the build's source its name.
+    /// Users see the title of the first repository as the source of the build.
     pub repositories: Vec<String>,
     /// The engine's own package comes first. Of their dependencies, only libraries are added.
     pub packages: Vec<String>,
     /// The package of each extension.
     #[serde(default)]
     extensions: BTreeMap<String, String>,
-    /// The versions of the packages with advisories, until the build is resolved.
+    /// The last known version of each package that has advisories. It decides which of them apply
+    /// until the build is resolved.
     #[serde(default)]
     pub last_seen: BTreeMap<String, String>,
+    /// A program in the build and its arguments, which must succeed after the install.
     check: Vec<String>,
+    /// An estimate, as is `disk_bytes`.
     #[serde(default)]
     pub download_bytes: u64,
     #[serde(default)]

@@ -56,6 +56,7 @@ pub(crate) fn relocate(runtime: &dyn Runtime, staging: &Path, home: &Path) -> Re
     let files = dynamic_files(staging)?;
     let mut by_path: BTreeMap<String, Vec<&PathBuf>> = BTreeMap::new();
     for (file, _) in &files {
+        // The number of folders between `staging` and the file.
         let depth = file.components().count() - staging.components().count() - 1;
         let original = patchelf(&["--print-rpath"], &[file])?;
         by_path.entry(search_path(&libraries, depth, &original)).or_default().push(file);
@@ -71,6 +72,7 @@ pub(crate) fn relocate(runtime: &dyn Runtime, staging: &Path, home: &Path) -> Re
     }
     fs::remove_file(staging.join(PATCHELF))?;
     fs::write(staging.join(SELF_CONTAINED_MARKER), "")?;
+    // The loader lists the libraries of each file, and all must be in the build.
     let root = text(&fs::canonicalize(staging)?);
     for (file, _) in &files {
         let listed = run_loader(vec!["--inhibit-cache".into(), "--list".into(), text(file)])?;
@@ -153,6 +155,7 @@ fn elf_kind(file: &File) -> Option<ElfKind> {
     const PT_INTERP: u32 = 3;
     let mut header = [0; 64];
     file.read_exact_at(&mut header, 0).ok().filter(|()| header.starts_with(MAGIC))?;
+    // `e_phoff` and `e_phnum`: where the program headers begin, and how many there are.
     let table = u64::from_le_bytes(header[32..40].try_into().ok()?);
     let count = u16::from_le_bytes([header[56], header[57]]);
     let mut kind = None;
@@ -188,9 +191,9 @@ fn link_postgis_controls(staging: &Path) -> Result<()> {
 /// would start the host's Erlang.
 fn set_erlang_root(staging: &Path, home: &Path) -> Result<()> {
     let root = staging.join(ERLANG_ROOT);
-    let of_host = format!("ROOTDIR=/{ERLANG_ROOT}\n");
+    let host_line = format!("ROOTDIR=/{ERLANG_ROOT}\n");
     let quoted = shell_quote(&text(&home.join(ERLANG_ROOT)));
-    let of_build = format!("ROOTDIR={quoted}\n");
+    let build_line = format!("ROOTDIR={quoted}\n");
     // The folder of the runtime system has a copy of the script.
     let folders = fs::read_dir(&root).into_iter().flatten().flatten().map(|entry| entry.path());
     for script in folders.chain([root.clone()]).map(|folder| folder.join("bin/erl")) {
@@ -199,11 +202,11 @@ fn set_erlang_root(staging: &Path, home: &Path) -> Result<()> {
         }
         let content = fs::read_to_string(&script).map_err(|e| io_error(&script, e))?;
         // The two scripts may be hard links of one file.
-        if !content.contains(&of_host) && !content.contains(&of_build) {
+        if !content.contains(&host_line) && !content.contains(&build_line) {
             let message = "its script erl does not name Erlang's directory in a known way";
             return Err(Error::conflict(ErrorCode::BuildDoesNotRun, message));
         }
-        fs::write(&script, content.replace(&of_host, &of_build))
+        fs::write(&script, content.replace(&host_line, &build_line))
             .map_err(|e| io_error(&script, e))?;
     }
     Ok(())

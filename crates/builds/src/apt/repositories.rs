@@ -25,10 +25,11 @@ pub(crate) struct Repository {
     pub suite: String,
     pub component: String,
     pub mirror: Mirror,
-    /// The end of the path of this machine's APT sources that are tried before `mirror`.
+    /// If an APT source of this machine ends in this path, such as `/debian/`, it is tried before
+    /// `mirror`.
     host_mirror: Option<String>,
     pub keys: Keyring,
-    /// These keys count only for bundles.
+    /// Former keys. They verify only the indexes in bundles, and never a downloaded one.
     pub retired_keys: Keyring,
     pub checks_expiry: bool,
     is_enabled: bool,
@@ -159,6 +160,7 @@ impl ConfigFile {
     /// Adds the entries of `changes`. A known repository keeps the fields that they do not name,
     /// and a known recipe is replaced. Recipes of `changes` come first.
     fn apply(&mut self, changes: ConfigFile) {
+        // A repository is turned off if `changes` has the one that its `off_if_changed` names.
         // Whoever names a mirror of Debian may be unable, or not allowed, to reach anything else.
         for known in &mut self.repositories {
             let Some(name) = known.remove("off_if_changed") else { continue };

@@ -149,7 +149,8 @@ impl<'a> Resolver<'a> {
                 "its index expired at {expiry}, so the mirror is out of date or this machine's clock is wrong"
             )));
         }
-        // An administrator may move to a mirror that is behind. Its address may hold a password.
+        // The date is kept for each address, as an administrator may move to a mirror that is
+        // behind. The address is hashed, as it may hold a password.
         let key = hex::encode(Sha256::digest(format!(
             "{} {}",
             repository.mirror.url(),
