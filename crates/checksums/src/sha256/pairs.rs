@@ -68,6 +68,7 @@ fn hash_all(messages: &[&[u8]]) -> Vec<Digest> {
 fn finish(state: State, message: &[u8]) -> Digest {
     let rest = message.as_chunks::<64>().1;
     let mut padded = [0; 128];
+    // One byte for the set bit, and eight for the length.
     let end = (rest.len() + 9).next_multiple_of(64);
     padded[..rest.len()].copy_from_slice(rest);
     padded[rest.len()] = 0x80;
@@ -86,7 +87,7 @@ fn finish(state: State, message: &[u8]) -> Digest {
     std::array::from_fn(|byte| words[byte / 4].to_be_bytes()[byte % 4])
 }
 
-/// Adds to each state its blocks, of which all have the same number.
+/// Adds `blocks[n]` to `states[n]`. All slices of `blocks` must have the same length.
 #[target_feature(enable = "sha,sse4.1")]
 #[expect(clippy::needless_range_loop, reason = "`number` indexes the blocks of each message")]
 fn compress<const N: usize>(mut states: [State; N], blocks: [&[Block]; N]) -> [State; N] {
@@ -117,6 +118,7 @@ fn compress<const N: usize>(mut states: [State; N], blocks: [&[Block]; N]) -> [S
 fn next_words(schedule: &[__m128i; 4], block: &Block, group: usize) -> __m128i {
     if group < 4 {
         let bytes = u128::from_le_bytes(block.as_chunks().0[group]);
+        // This shuffle reverses the bytes of each 32-bit word.
         let big_endian = _mm_set_epi64x(0x0c0d_0e0f_0809_0a0b, 0x0405_0607_0001_0203);
         return _mm_shuffle_epi8(_mm_set_epi64x((bytes >> 64) as i64, bytes as i64), big_endian);
     }
