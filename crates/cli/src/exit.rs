@@ -168,7 +168,7 @@ impl From<Error> for Failure {
             _ => helpful_options(e.code.as_str()),
         };
         if !e.vulnerabilities.is_empty() {
-            let ids = Vec::from_iter(e.vulnerabilities.iter().map(|hole| sanitize(&hole.id)));
+            let ids = Vec::from_iter(e.vulnerabilities.iter().map(|known| sanitize(&known.id)));
             message = format!("{message}: --accept-vulnerabilities {}", ids.join(","));
         }
         if e.code == ErrorCode::SessionEnded {

@@ -158,6 +158,8 @@ async fn choose_builds(
     let mut resolver = Resolver::new(&catalogue.repositories, &installs, &progress, now());
     let mut chosen = vec![];
     for spec in engine_specs(engines, with, &known()) {
+        // A probe asks the build's repositories what they offer now, which can make another build
+        // the best. So the choice is repeated until the best build has been probed.
         let mut probed = vec![];
         let mut best = build::choose_build(&spec, &known())?.id;
         while let Some(build) = builds().find(|build| build.id == best && !probed.contains(&best)) {

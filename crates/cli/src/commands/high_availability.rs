@@ -81,6 +81,7 @@ async fn wait_for_change(
             );
             return Err(Failure::new(Exit::TimedOut, why));
         }
+        // The server restarts during the change, so a failed request is only repeated.
         current = session.client.send(&routes::show_high_availability()).await.unwrap_or(current);
     }
 }

@@ -107,7 +107,8 @@ async fn remove(
         && let Some(rented) = rented
         && host::offer_to_destroy(session, &rented).await?
     {
-        let request = host::removal_request(&rented, false, true);
+        let request =
+            host::removal_request(&rented, /* gone */ false, /* destroy */ true);
         session.print_warnings(&request).await?;
         host::finish_removal(session, &rented, session.send(&request).await?).await?;
     }

@@ -89,7 +89,7 @@ async fn start_and_wait(session: &Session, mut body: Recover) -> Outcome<Operati
 }
 
 /// Says whether the key opens the repository, or why that is unknown.
-fn key_fits(repository: &FoundRepositoryView) -> String {
+fn describe_key_fit(repository: &FoundRepositoryView) -> String {
     match repository.error.as_deref() {
         Some(reason) if repository.unchecked => format!("unknown: {}", clean(reason)),
         Some(reason) if repository.opens => clean(reason),
@@ -125,7 +125,7 @@ impl Row for FoundRepositoryView {
             if self.opens && !self.unchecked { count } else { "unknown".into() },
             or_dash(good.first().map(|backup| backup.created_at), local_time),
             or_dash(good.first().map(|backup| backup.data_bytes), bytes),
-            key_fits(self),
+            describe_key_fit(self),
             self.cluster_id.clone(),
             clean(self.storage.as_deref().unwrap_or("-")),
         ]

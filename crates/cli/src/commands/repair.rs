@@ -1,4 +1,4 @@
-//! `mainstay cluster repair`
+//! `mainstay cluster repair`: carries out the remedies that the server proposes for a cluster.
 
 use crate::{
     exit::{Exit, Failure, Outcome},
@@ -71,6 +71,7 @@ async fn perform(session: &Session, name: &str, remedy: &Remedy) -> Outcome<bool
     };
     session.track_operation(&operation.id);
     let ended = follow::until_ended(&session.client, operation).await?;
+    // An abandoned operation is meant to fail.
     if let Some(failure) = ended.failure.filter(|_| {
         ended.status != OperationStatus::Succeeded && remedy.action != RemedyAction::Abandon
     }) {

@@ -121,7 +121,7 @@ async fn build_body(session: &Session, args: &Set) -> Outcome<SetSchedule> {
     let mut body = without_retention(args);
     let rules = &args.retention;
     // The server itself merges a new number of days or backups. Any other change, also the removal
-    // of a rule, needs the whole retention to be sent.
+    // of a rule (`Rule(None)`), needs the whole retention to be sent.
     if rules.gfs.is_none()
         && rules.max_size.is_none()
         && rules.retention_days != Some(Rule(None))
