@@ -1,4 +1,7 @@
 //! Restores: computes a plan, and starts a restore only if the confirmed plan still holds.
+//!
+//! A restore goes into an existing cluster (*in place*) or a new one. A *copy* is a cluster that
+//! was made from the data of another one, usually for tests.
 
 pub(crate) mod clones;
 pub mod control_plane_kit;
@@ -91,7 +94,8 @@ pub(crate) async fn start(
     project: &ProjectId,
     planned: PlannedRestore,
 ) -> Result<(Restore, OperationId)> {
-    // The future is large, and a dry run of a remedy nests it deeply.
+    // The future is boxed to save stack: it is large, and the dry runs of `cluster repair` nest it
+    // deeply.
     let submit = || Box::pin(start_once(app, by, project, planned.clone()));
     requests::submit::retry_during_automatic_work(app, submit).await
 }
@@ -169,7 +173,9 @@ pub(crate) async fn prepare(
 ) -> Result<PreparedRestore> {
     match planned.target.clone() {
         Some(target) => {
-            // An undo returns to the files of the stopped servers, or else to the safety backup.
+            // An undo returns to the files of the stopped servers, or after a delta restore to the
+            // safety backup. The guard refuses if these would lack data that only the running
+            // servers have. Without a safety backup, the user has given that data up.
             let disruption = match &planned.overwrite {
                 None => Some(Disruption::Stop),
                 Some(overwrite) => (!overwrite.skip_safety_backup).then_some(Disruption::Deletion),
@@ -298,6 +304,7 @@ async fn prepare_new(
     group: Option<&str>,
 ) -> Result<PreparedRestore> {
     let project = projects::resolve(app, project.as_str()).await?;
+    // Any installed build is accepted here, as the plan has already checked the build.
     let (entry, version) = engines::choose_for_data(
         app,
         &planned.backup.engine,

@@ -74,7 +74,7 @@ pub async fn create_with_scope(
     Ok((row, secret))
 }
 
-/// 43 random characters after the prefix.
+/// Returns the prefix followed by 43 random characters, which are about 250 bits.
 pub(crate) fn generate_secret(prefix: &str) -> Secret {
     Secret::new(format!("{prefix}{}", Secret::generate(43, rand::random::<u8>).reveal()))
 }
@@ -137,7 +137,8 @@ pub async fn authenticate(app: &App, token: &str, client_ip: Option<IpAddr>) -> 
         token: Some(row.id),
         administrator: row.is_administrator,
         project: row.project,
-        // A limited token has no rights from its row's role, which its creator has to keep.
+        // For a limited token, the stored role is only what its creator must have. The token itself
+        // does not get that role.
         role: if row.copies.is_some() { Role::Viewer } else { row.role },
         client_ip,
         signed_in: None,
@@ -146,8 +147,9 @@ pub async fn authenticate(app: &App, token: &str, client_ip: Option<IpAddr>) -> 
     })
 }
 
-/// Revokes the token, and the links that were created with it. The tokens that it has created stay
-/// with their creator, so that a token can create its own replacement.
+/// Revokes the token, and the one-time links (such as invitations) that were created with it. The
+/// tokens that it has created stay with their creator, so that a token can create its own
+/// replacement.
 pub async fn revoke(app: &App, id: &TokenId) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     store::tokens::revoke(&mut tx, id, app.now()).await?;

@@ -1,4 +1,7 @@
 //! Decides whether a new copy starts from reflinks of its running source instead of a new backup.
+//!
+//! A *copy* is a cluster with the data of another one, its *source*. Reflinks are copy-on-write
+//! clones of files. Making them reads no data, so the copy is verified later against a backup.
 
 use super::{PlannedRestore, PreparedRestore, Target};
 use crate::{
@@ -74,7 +77,8 @@ impl PreparedRestore {
         let Some(copy) = cluster.setup.copy.as_mut().filter(|_| is_beside) else {
             return Ok(false);
         };
-        // The restore names the backup that its data is compared with, and the later time.
+        // No backup is restored. The row names the one that the verification uses, and `until`
+        // shows that the data is of the present time.
         self.row.backup = verification.backup.clone();
         self.row.until = Some(app.now());
         let mut then: restore_new::State =

@@ -129,6 +129,7 @@ async fn delete_earlier_backups(app: &App) -> Result<()> {
         let why = format!("nobody has saved the key of the newer backups; first run {save}");
         return Err(Error::conflict(ErrorCode::NoBackups, why).with_action(save));
     }
+    // A storage with `as_of` is a read-only view of its bucket at an earlier time.
     for row in
         self_backup::all_storages(app).await?.iter().filter(|row| location::as_of(row).is_none())
     {

@@ -1,4 +1,7 @@
 //! Adds the rows of a backup or a point in time that the tables of a running cluster lack.
+//!
+//! The rows are read from a temporary instance. If the user has *opened* the backup for browsing,
+//! that instance is reused where possible.
 
 use crate::{
     ops::restores::{
@@ -108,7 +111,8 @@ fn source_of_opened(
     })
 }
 
-/// Whether the opened backup runs beside the target's primary, with its names, and has the tables.
+/// Whether the opened backup runs on the host of the target's primary, has the target's accounts,
+/// and has the requested tables.
 fn is_reusable(
     opened: &open_backup::State,
     transfer: &Transfer,

@@ -190,7 +190,7 @@ pub async fn find_opened(
 ) -> Result<OpenedDatabase> {
     let (operation, state) = find_operation(app, project, id).await?;
     let topology = topology::load(app, &state.cluster).await?;
-    // The agent knows which version it runs with.
+    // The cluster's version is only a placeholder: the agent knows that of the instance.
     let (mut plan, label) = open_backup::opened(&topology, &topology.cluster.version, &operation)?;
     if let Some(database) = database {
         plan.accounts.user.database = Some(database.into());

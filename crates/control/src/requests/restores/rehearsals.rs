@@ -1,5 +1,7 @@
 //! Disaster recovery rehearsals while Mainstay is running: their schedule and reports. The process
 //! that hosts the control plane runs them.
+//!
+//! A report's *appendix* lists the object locks and who has access. It is stored under its own key.
 
 pub mod appendix;
 mod cluster_access;
@@ -154,6 +156,7 @@ pub async fn schedule_rehearsals(
             format!("a rehearsal can be repeated every 1 to {MAX_DAYS} days"),
         ));
     }
+    // A minute of tolerance lets a client send its current time.
     if first_at.is_some_and(|at| at < app.now().plus_seconds(-60)) {
         return Err(Error::invalid("first_at", "the time of the first rehearsal is in the past"));
     }

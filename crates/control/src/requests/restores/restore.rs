@@ -26,7 +26,8 @@ pub async fn plan_restore(call: Call, request: dto::RestoreRequest) -> Result<dt
 pub async fn run_restore(call: Call, request: dto::RestoreRequest) -> Result<Plan> {
     if let Some(to) = &request.to {
         call.require(Role::Admin)?;
-        // A refusal then has the remedies of that cluster. The plan reports a name that is wrong.
+        // The lookup notes the cluster on the call, so that a refusal can offer remedies for it.
+        // Its error is ignored, as the plan reports a wrong name.
         call.cluster(to).await.ok();
     }
     let request = parse_request(request)?;

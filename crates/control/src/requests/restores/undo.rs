@@ -1,4 +1,7 @@
 //! Undoes a restore into an existing cluster.
+//!
+//! An ordinary restore keeps the replaced files next to the new ones, and its undo swaps them back.
+//! A delta restore has overwritten them, so its undo restores the safety backup.
 
 use super::{
     find,
@@ -67,6 +70,7 @@ pub async fn undo(app: &App, by: &Actor, restore: &Restore) -> Result<OperationI
     }
     let (cluster, state) = plan_undo(app, restore).await?;
     requests::submit::guard_stop(app, by, &cluster).await?;
+    // In a multi-primary cluster, clients are sent to the node that has the replaced data.
     let to = Some(&state.node).filter(|_| cluster.is_multi_primary());
     requests::submit::submit_and_redirect::<undo_restore::UndoRestore>(
         app, by, &cluster, &state, to,

@@ -127,8 +127,8 @@ pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<Stor
     let (place, secret) = login.apply_to(old.place)?;
     let secret = secret.or(old.secret);
     locations::validate(&place, secret.as_ref())?;
-    // A bucket is the same one for every key, and the key has to be replaced when somebody has
-    // emptied it.
+    // With `holds_backups`, the check refuses an empty location as the wrong one. But a bucket is
+    // the same for every key, and its key must be replaceable after an attacker has emptied it.
     let holds_backups = old.holds_backups && !matches!(place, StorageLocation::S3(_));
     let storage = StorageSpec {
         place: place.clone(),
@@ -160,7 +160,7 @@ pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<Stor
     crate::services::restores::kits::note_login_changed(&mut tx, &row.id, app.now()).await?;
     store::commit(tx).await?;
     // The check above was only about the credentials. This one also knows which backups the storage
-    // should have.
+    // should have. It saves its own result, also a failure.
     let _recorded = check(app, &row).await;
     app.storage(&row.id).await
 }

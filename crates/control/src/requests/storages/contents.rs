@@ -211,9 +211,9 @@ async fn replace_missing_of_cluster(
     let comparison = new_comparison(app, row, cluster, adopts_unlisted).await?;
     let mut tx = app.store.begin_write().await?;
     let cluster = store::clusters::get(&mut tx, &cluster.id).await?;
-    let (records, memory) = comparison.load(&mut tx).await?;
-    let limit = app.now().plus_seconds(-app.options.copy_retry_seconds);
-    let refill = records.plan_refill(&memory, limit, app.now());
+    let (records, state) = comparison.load(&mut tx).await?;
+    let missing_since = app.now().plus_seconds(-app.options.copy_retry_seconds);
+    let refill = records.plan_refill(&state, missing_since, app.now());
     let storages = [row.id.clone()];
     for backup in &refill.copies {
         copy_queue::push(&mut tx, backup, &storages).await?;

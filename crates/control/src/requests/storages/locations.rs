@@ -211,6 +211,7 @@ pub fn normalize_host_key(text: &str) -> Result<String> {
     validate_host_key(&key).map(|()| key)
 }
 
+/// Whether the word is `SHA256:` and a hash, whose 32 bytes are 43 characters in base64.
 fn is_fingerprint(word: &str) -> bool {
     let base64 = |b: u8| b.is_ascii_alphanumeric() || b"+/".contains(&b);
     word.strip_prefix("SHA256:")

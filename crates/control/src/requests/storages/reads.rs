@@ -1,5 +1,8 @@
 //! Reports the downloads of scrubs and automatic restore tests from a storage: the forecast, the
 //! last month, and postponed reads.
+//!
+//! A *scrub* reads a whole repository to find damage. A storage's *read budget* limits how many
+//! such full reads it gets in a month.
 
 use crate::{
     App,

@@ -1,4 +1,7 @@
 //! Says what the storages have, or may have, besides the clusters of the recovered database.
+//!
+//! These *gaps* are found by the reconciliation, which compares the recovered database with the
+//! storages.
 
 use super::Options;
 use crate::{
@@ -62,7 +65,7 @@ fn given_up_note(cluster: &MissingCluster) -> String {
     format!("cluster {} is left out by your choice; {}", cluster.label(), cluster.advice())
 }
 
-/// Stores the missing clusters that the user has given up as mere notes, so that later runs and
+/// Turns each missing cluster that the user has given up into a note, so that later runs and
 /// recoveries do not fail for them.
 pub(super) async fn remember_choices(database: &Store, options: &Options) -> Result<()> {
     let mut gaps = Gaps::load(&mut *database.read().await?).await?;

@@ -1,4 +1,7 @@
 //! Finds or installs the build that a lost cluster needs.
+//!
+//! A *build* is a release of an engine that Mainstay installs, and a *bundle* is a build that is
+//! kept in a storage. The packages of an *unresolved* build are chosen only when it is installed.
 
 use super::{Options, Watcher, wait_for_success};
 use crate::{
@@ -23,18 +26,19 @@ pub(super) async fn ensure_version(
     options: &Options,
     watcher: &dyn Watcher,
 ) -> Result<String> {
-    let mut refusal = None;
+    let mut bundle_error = None;
     if !options.use_installed {
-        // The list of a recovered store has builds that no catalogue has.
+        // The recovered database may know builds that the agent's catalogue lacks.
         found_builds::share(app).await?;
-        refusal = fetch_bundles(app, &cluster.version, watcher).await?;
+        bundle_error = fetch_bundles(app, &cluster.version, watcher).await?;
         if backup.engine_version != cluster.version {
-            refusal = fetch_bundles(app, &backup.engine_version, watcher).await?.or(refusal);
+            bundle_error =
+                fetch_bundles(app, &backup.engine_version, watcher).await?.or(bundle_error);
         }
     }
     let chosen = choose_and_install(app, cluster, backup, options, watcher).await;
-    chosen.map_err(|e| match refusal {
-        Some(refusal) => e.context(refusal),
+    chosen.map_err(|e| match bundle_error {
+        Some(bundle_error) => e.context(bundle_error),
         None => e,
     })
 }
@@ -118,8 +122,9 @@ async fn run_install(
     wait_for_success(app, watcher, &operation).await.map(drop).map_err(|e| e.with_hint(hint))
 }
 
-/// Installs the newest build of the same kind as the one that `failed` to download. APT
-/// repositories drop the packages that they have replaced.
+/// Installs the newest build of the same series if the one build in `missing` could not be
+/// downloaded, as APT repositories drop the packages that they have replaced. In any other case it
+/// returns `failed`, the error of the first attempt.
 async fn install_newest(
     app: &App,
     cluster: &Cluster,
@@ -151,6 +156,7 @@ async fn fetch_bundles(app: &App, version: &str, watcher: &dyn Watcher) -> Resul
     let known = list_known(app).await?;
     let mut failure = None;
     for id in build_ids(version) {
+        // A resolved build with nothing to download has its files on this host.
         let is_at_hand =
             |build: &EngineBuild| build.installed || build.download_bytes == 0 && !build.unresolved;
         if known.iter().any(|build| build.id == id && is_at_hand(build)) {

@@ -238,7 +238,7 @@ impl RecoveryContext<'_> {
             _ => return,
         };
         let Some(best) = points.first() else { return };
-        // The members of a group always leave some seconds out.
+        // A group comes back at a common time, so a member may lack its last seconds.
         let tolerance = if is_member { NOTABLE_SECONDS as i64 } else { 0 };
         let mut reasons =
             objections::describe_shortfalls(&plan.cluster, &inventory, best, &self.gaps, until);
@@ -414,8 +414,7 @@ async fn align_group(
     // A member that has kept its data cannot go back, so there is no common point then.
     let common = restore_points::consistent_group_points(&inventories, &backups, until)
         .filter(|_| surviving_member.is_none());
-    // A member that an earlier run restored to another time, or whose choice is damaged, breaks the
-    // group.
+    // The common point is of no use if an earlier run has restored a member to another time.
     let is_consistent = |plan: &&mut ClusterPlan| match (
         &plan.action,
         common.as_ref().and_then(|points| points.get(&plan.cluster.id)?.first()),
@@ -493,5 +492,6 @@ fn is_left_out(own: &RestorePoint, together: &RestorePoint) -> bool {
     seconds >= NOTABLE_SECONDS || seconds > 0.0 && !together.replays_wal
 }
 
-/// The WAL archives of a group's members are always some seconds apart.
+/// Losing less than this is not worth a question, as the WAL archives of a group's members are
+/// always some seconds apart.
 const NOTABLE_SECONDS: f64 = 60.0;

@@ -130,6 +130,7 @@ fn is_cluster_loopback(ip: IpAddr) -> bool {
 
 pub async fn addresses(database: &Store) -> Result<Addresses> {
     let mut conn = database.read().await?;
+    // Only hosts that joined have a `member`, so this finds the host of the control plane.
     let host = store::hosts::all(&mut conn)
         .await?
         .into_iter()

@@ -33,6 +33,7 @@ pub async fn rehearse_all(
 ) -> Result<Vec<RehearsedCluster>> {
     let has_borg_wal = leave_out_growing_wal(app).await?;
     let mut results = vec![];
+    // In a rehearsal, every node counts as lost.
     for plan in plan::plan(&app.store, options, &|_| true).await? {
         let mut result = initial_result(&plan);
         if has_borg_wal.contains(&plan.cluster.id) {
@@ -177,6 +178,7 @@ async fn run_restore_test(
     let mut tx = app.store.begin_write().await?;
     let row = store::backups::get(&mut tx, &backup.id).await?;
     store::backups::update(&mut tx, &Backup { engine_version, ..row }).await?;
+    // Without its state, the WAL archive counts as ended, as it does in a recovery.
     store::wal::remove_archive_state(&mut tx, &cluster.id).await?;
     store::commit(tx).await?;
     let copy = backup

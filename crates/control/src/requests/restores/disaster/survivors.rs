@@ -112,6 +112,7 @@ fn best_candidate<'a>(app: &App, plan: &ClusterPlan, view: &'a ClusterView) -> O
     }
     let (node, position) = positions.into_iter().max_by_key(|(_, position)| position.bytes)?;
     // The newest position in the storages, from WAL or a backup, as (time, history, bytes).
+    // Positions can be compared only if they have the same `history`.
     let archived = plan
         .inventory
         .parts

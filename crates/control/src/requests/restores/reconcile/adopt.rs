@@ -1,4 +1,7 @@
 //! Adds backups that were made or finished after the backup of Mainstay's database.
+//!
+//! A cluster's *lineage* lists its histories. A history is like a timeline of PostgreSQL: whatever
+//! replaces the data begins a new one.
 
 use crate::{
     requests::restores::reconcile::{

@@ -3,7 +3,7 @@
 //!
 //! A history is like a timeline of PostgreSQL: whatever replaces the data begins a new one. A
 //! lineage is the sequence of histories that led to some data, and a tip is a backup at the end of
-//! one.
+//! one. A claim is the number with which a control plane leads; each backup records it.
 
 use crate::{
     plan::{

@@ -105,7 +105,8 @@ pub(super) async fn report_unknown(
             && !is_after_own_backup(id.made_at())
             && !missing_before.iter().any(is_same)
         {
-            // Only a deleted cluster with new backups was brought back since.
+            // The database has the cluster as deleted. Without new backups, nothing suggests that
+            // it was brought back since.
             if store::clusters::get(&mut *database.read().await?, id).await.optional()?.is_some() {
                 continue;
             }
@@ -127,7 +128,7 @@ enum Content {
     /// The database has no key of its project.
     Locked,
     NoBackups,
-    /// A control plane that was overruled has made its newest backup.
+    /// Its newest backup comes from a control plane whose data a user has decided against.
     OfOtherHistory,
     Backups {
         name: Option<ClusterName>,
