@@ -45,6 +45,7 @@ pub(crate) type TrafficByAddress = BTreeMap<String, NodeTraffic>;
 /// the name of its machine.
 pub async fn all(app: &App) -> Result<Vec<Host>> {
     let mut all = app.all_hosts().await?;
+    // Only hosts that joined have a `member`.
     all.sort_by_key(|host| host.member.is_some());
     if let Some(first) = all.first_mut().filter(|first| first.name.is_empty()) {
         first.name =
@@ -106,8 +107,8 @@ pub(crate) async fn host_of_primary(app: &App, cluster: &ClusterId) -> Result<Op
     }
 }
 
-/// Builds the request that makes `node` a replica of its primary. If the primary is unverified, the
-/// node is marked as unverified too.
+/// Builds the request that makes `node` a replica of its primary. If the primary's data is not
+/// verified since a rewind, the node is also marked as unverified in the store.
 pub(crate) async fn join_request(app: &App, topology: &Topology, node: &Node) -> Result<JoinNode> {
     let primary = topology.primary_of(&node.id)?;
     if !primary.is_verified() {

@@ -250,6 +250,7 @@ pub async fn clear_failed_test(
 /// backup was made.
 fn restore_verification(backup: &mut Backup) {
     if backup.verification == Verification::None && backup.is_restorable() {
+        // The check `base` has failed if the backup builds on one that failed its restore test.
         let is_doubted = backup
             .checks
             .iter()

@@ -23,7 +23,8 @@ pub(crate) async fn lineage(conn: &mut Tx, cluster: &ClusterId) -> Result<Lineag
     Ok(store::lineages::get(conn, cluster).await?.lineage)
 }
 
-/// Returns the provenance that a backup of the cluster records if it is made now.
+/// Returns the provenance that a backup of the cluster records if it is made now: the cluster's
+/// lineage, and which control plane makes the backup.
 pub(crate) async fn provenance(conn: &mut Tx, cluster: &ClusterId) -> Result<Provenance> {
     let lineage = lineage(conn, cluster).await?;
     Ok(Provenance { lineage, ..own_history::provenance(conn).await? })
@@ -70,7 +71,8 @@ pub enum Replacement<'a> {
         until: Option<Time>,
         was_serving: bool,
     },
-    /// `aside` names the directory that returns. It ends with the operation that set it aside.
+    /// `aside` names the directory with the data that returns. That name ends with the ID of the
+    /// operation that set the data aside.
     Undo {
         aside: &'a str,
     },

@@ -9,7 +9,8 @@ use mainstay_rpc::verbs::LockSnapshot;
 use mainstay_store::{self as store, storages::StorageRow};
 use serde::{Deserialize, Serialize};
 
-/// The length of a renewable lock: not longer than the announcement of a deletion.
+/// The length of a renewable lock. A deletion is announced for this long before it is carried out,
+/// so the lock does not delay it.
 pub(crate) const SPAN_SECONDS: i64 = 72 * 3600;
 /// A renewable lock is renewed when less than this time is left.
 pub(crate) const RENEW_SECONDS: i64 = SPAN_SECONDS / 2;

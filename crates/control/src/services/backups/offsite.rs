@@ -294,9 +294,9 @@ async fn newest_restore_point(
             }
         }
         let lineage = histories::lineage(conn, &cluster.id).await?;
-        let is_usual =
+        let is_of_live_history =
             |backup: &Backup| history_number_of(&lineage, backup) == Some(lineage.live_number());
-        if backups.iter().all(is_usual) {
+        if backups.iter().all(is_of_live_history) {
             return Ok(Inventory { backups, parts: vec![], lineage }.within(storages).newest());
         }
     }

@@ -91,10 +91,10 @@ pub(crate) async fn load_status(app: &App, row: &StorageRow) -> Result<SelfBacku
     Ok(stored.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
 }
 
-/// Waits until this off-site storage has a copy that is newer than all other off-site storages.
-/// Call it before the storage is forgotten: a recovery kit that names only this storage finds the
-/// later ones through the last copy there. If the copy fails or takes too long, this still returns
-/// `Ok`.
+/// Waits until this off-site storage has a copy that was made after all other off-site storages
+/// were added. Call it before the storage is forgotten: a recovery kit that names only this storage
+/// finds the later ones through the last copy there. If the copy fails or takes too long, this
+/// still returns `Ok`.
 pub(crate) async fn wait_for_copy_naming_successors(app: &App, row: &StorageRow) -> Result<()> {
     if app.options.self_backup_dir.is_none() || store::dry_run::is_active() {
         return Ok(());
@@ -153,6 +153,7 @@ async fn build_repository_ref(
     keys: RepositoryKeys,
 ) -> Result<RepositoryRef> {
     let storage = storages::spec_with_credentials(&app.store, row).await?;
+    // A copy is an SQLite file, which changes page by page, so fixed chunks deduplicate it.
     Ok(RepositoryRef {
         storage,
         project: row.project.clone(),

@@ -24,7 +24,8 @@ const LATE_SECONDS: f64 = 3_600.0;
 /// How many of the latest operations are compared to notice a change.
 const RECENT_OPERATIONS: usize = 50;
 /// A recovery without these changes would lack a cluster, bring it back in another state, or could
-/// not log in to it. So they wait for no pause.
+/// not log in to it. So they are copied at once, while other changes wait until the database is
+/// quiet.
 pub(crate) const URGENT_OPERATIONS: &[&str] = &[
     "delete_cluster",
     "delete_cluster_and_machines",
@@ -68,28 +69,28 @@ pub struct StorageCopies {
 
 /// Returns the state of the copies in each storage of the default project.
 pub async fn list(app: &App) -> Result<Vec<StorageCopies>> {
-    let mark = state_fingerprint(app).await?;
+    let fingerprint = state_fingerprint(app).await?;
     let now = app.now();
     let urgent_at = last_urgent_change(app).await?;
     let mut all = Vec::new();
     for storage in target_storages(app).await? {
         let status = self_backup::load_status(app, &storage).await?;
-        let is_late = is_late(&status, &mark, storage.created_at, now)
+        let is_late = is_late(&status, &fingerprint, storage.created_at, now)
             || lacks_urgent_change(&storage, &status, urgent_at, now);
         all.push(StorageCopies { storage, status, is_late });
     }
     Ok(all)
 }
 
-/// Whether the storage needs a copy: it has none of the state `mark` from the last day, or only one
-/// in the legacy repository. No copy is due shortly after a failure.
-pub(crate) fn is_due(status: &SelfBackupStatus, mark: &str, now: Time) -> bool {
+/// Whether the storage needs a copy: it has none from the last day with this [`state_fingerprint`],
+/// or only one in the repository of earlier versions. No copy is due shortly after a failure.
+pub(crate) fn is_due(status: &SelfBackupStatus, fingerprint: &str, now: Time) -> bool {
     let awaits_retry = status.error.is_some()
         && status.tried_at.is_some_and(|t| now.seconds_since(t) < RETRY_SECONDS);
     let is_covered = status
         .last
         .as_ref()
-        .is_some_and(|l| l.covers == mark && now.seconds_since(l.at) < DAY_SECONDS);
+        .is_some_and(|l| l.covers == fingerprint && now.seconds_since(l.at) < DAY_SECONDS);
     let has_own_key = status.last.as_ref().is_some_and(|l| l.repository.is_some());
     !(awaits_retry || (is_covered && has_own_key))
 }
@@ -133,10 +134,10 @@ pub(crate) async fn target_storages(app: &App) -> Result<Vec<StorageRow>> {
 }
 
 /// Whether the latest copy is too old. For a new storage, the time counts from when it was added.
-fn is_late(status: &SelfBackupStatus, mark: &str, added_at: Time, now: Time) -> bool {
+fn is_late(status: &SelfBackupStatus, fingerprint: &str, added_at: Time, now: Time) -> bool {
     let newest = status.last.as_ref().map_or(added_at, |l| l.at);
     let age = now.seconds_since(newest);
-    let is_covered = status.last.as_ref().is_some_and(|l| l.covers == mark);
+    let is_covered = status.last.as_ref().is_some_and(|l| l.covers == fingerprint);
     age >= DAY_SECONDS + LATE_SECONDS || (!is_covered && age >= LATE_SECONDS)
 }
 

@@ -81,7 +81,7 @@ pub async fn check_volatile(
 ) -> Result<()> {
     let Some(kind) = kind_lost_by(app, cluster, disruption).await? else { return Ok(()) };
     let topology = topology::load(app, &cluster.id).await?;
-    // The future is large, and the dry run of a remedy nests it deeply.
+    // Futures are boxed here to save stack, as the dry runs of `cluster repair` nest them deeply.
     Box::pin(probe::probe_cluster(app, &topology)).await?;
     let (only_node, database) = match scope {
         Scope::Cluster => (None, None),

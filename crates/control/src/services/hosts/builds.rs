@@ -1,7 +1,8 @@
 //! The builds of engines that hosts have, and the offer to install those that they lack.
 //!
 //! A *build* is a release of an engine that Mainstay downloads and installs itself. A *pinned*
-//! version names its builds by their IDs.
+//! version names its builds by their IDs. The packages of an *unresolved* build are chosen only
+//! when it is installed, so its source has to be probed to learn what it offers.
 
 use crate::{App, plan, services::hosts};
 use mainstay_model::{
@@ -21,8 +22,8 @@ pub async fn list_known(app: &App) -> Result<Vec<EngineBuild>> {
     app.agent.call(&ListBuilds {}).await
 }
 
-/// Returns `builds` as they are once the choice among them is certain. Whenever `choose` gives the
-/// ID of an unresolved build, its source is tried, and the choice is made again.
+/// Probes the source of the unresolved build that `choose` picks, which may change the list and so
+/// the choice. Returns the list once `choose` picks a resolved build, a probed one, or none.
 pub(crate) async fn settle(
     app: &App,
     mut builds: Vec<EngineBuild>,
@@ -40,7 +41,7 @@ pub(crate) async fn settle(
     Ok(builds)
 }
 
-/// Returns the known builds, of which the best one for `spec` is certain.
+/// Returns the known builds after [`settle`] has probed the one that best matches `spec`.
 pub(crate) async fn settle_spec(app: &App, spec: &str) -> Result<Vec<EngineBuild>> {
     let choose = |builds: &[EngineBuild]| Some(build::choose_build(spec, builds).ok()?.id);
     settle(app, list_known(app).await?, choose).await

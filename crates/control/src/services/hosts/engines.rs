@@ -1,4 +1,6 @@
 //! The engines of this machine and the versions a cluster can have.
+//!
+//! A *build* is a release of an engine that Mainstay downloads and installs itself.
 
 use crate::{
     App,
@@ -38,8 +40,8 @@ pub async fn get(app: &App, name: &str) -> Result<EngineEntry> {
     all.iter().find(is_named).cloned().ok_or(missing)
 }
 
-/// Returns the engine after the sources of its builds were tried, as far as they decide the version
-/// that `choose` gives.
+/// Returns the engine with an updated list of builds. If `choose` picks a build whose packages are
+/// not chosen yet, the source of that build is probed first; see [`builds::settle`].
 pub(crate) async fn settle(
     app: &App,
     entry: EngineEntry,

@@ -3,7 +3,7 @@
 //! the first host's agent has a copy.
 //!
 //! A *build* is an installable release of an engine, and the *channel* is the package repository
-//! that it comes from.
+//! that it comes from. The packages of an *unresolved* build are not chosen yet.
 
 use crate::{App, services::hosts::builds};
 use mainstay_model::{

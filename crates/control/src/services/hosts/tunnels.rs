@@ -73,8 +73,8 @@ pub(crate) async fn update(app: &App) -> Result<Vec<TunnelFailure>> {
             with_peers.insert(cluster.id.clone(), cluster.engine.clone());
             with_extra_endpoint.insert(cluster.id.clone());
         }
-        // Nodes without a row keep their tunnels. The condition must agree with
-        // `engines::has_peers`.
+        // A host may have nodes that the store does not know, and these keep their tunnels. The
+        // condition must agree with `engines::has_peers`.
         for (row, node) in unknown_nodes::list(app, &nodes).await? {
             if node.has_own_failover
                 || properties.get(&node.engine).is_some_and(|properties| {

@@ -68,7 +68,7 @@ pub async fn coverage_from_last_probes(
             Some(_) if seen.is_serving() => {
                 Some(find_sole_copies(app, topology.plan(node)?, topology.peer(node)?).await)
             }
-            // Only nodes that vote wait for one that has lost its data.
+            // The node has lost its data. Without a quorum, the others do not depend on it.
             Some(_) if seen.needs_data() && !needs_quorum => Some(Ok(None)),
             Some(staying) => {
                 Some(find_sole_copies(app, topology.plan(staying)?, topology.peer(node)?).await)
@@ -241,6 +241,7 @@ pub(crate) async fn delete_expired_data(
     let verb = RemoveInactiveData { node: node.clone(), label: label.into() };
     match operation {
         Some(cx) => call_agent(cx, verb).await.map(drop),
+        // Without an operation, "tidy" stands in for its ID, and the time for its generation.
         None => app.agent.perform("tidy", app.now().micros(), &verb, |_| {}).await.map(drop),
     }
 }

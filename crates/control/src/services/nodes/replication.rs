@@ -57,7 +57,8 @@ pub(crate) async fn build_members(
     let unverified = topology.nodes.iter().filter(|node| !node.is_verified());
     let mut leaving = shutdowns::nodes_shutting_down(app, topology);
     if topology.cluster.is_system() {
-        // Its replicas are marked as fenced while they run, and then have to leave the record.
+        // The replicas of Mainstay's own database are marked as fenced while they still run, and
+        // then have to leave the leader record in etcd.
         leaving.extend(topology.nodes.iter().filter(|node| node.is_fenced()).map(|n| n.id.clone()));
     }
     Ok(ClusterMembers {

@@ -117,10 +117,11 @@ fn covers_link(rights: &UserRights, link: &OneTimeLink) -> bool {
 }
 
 impl Loss {
-    /// Whether the loss concerns what belongs to this project, or to no project.
-    pub(crate) fn concerns(&self, of: Option<&ProjectId>) -> bool {
+    /// Whether the loss applies to something of the project `owner`. `None` stands for something
+    /// that belongs to no project.
+    pub(crate) fn concerns(&self, owner: Option<&ProjectId>) -> bool {
         match self {
-            Loss::Role { project, .. } => of == Some(project),
+            Loss::Role { project, .. } => owner == Some(project),
             Loss::Administrator | Loss::Everything => true,
         }
     }
