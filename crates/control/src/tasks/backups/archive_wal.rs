@@ -168,7 +168,8 @@ async fn update_cluster(app: &Arc<App>, id: &ClusterId) -> Result<()> {
 }
 
 /// Stores the WAL of a chain that ends before a change that cannot be replayed. Returns whether the
-/// chain may be closed, which empties the spool: some storage has that WAL, and all working ones.
+/// chain may be closed, which empties the spool. That needs the WAL in every working storage, and
+/// in at least one.
 async fn store_before_break(
     app: &Arc<App>,
     cluster: &Cluster,

@@ -1,5 +1,6 @@
 //! Keeps what a recovery needs locked for as long as any backup is: one backup of Mainstay's own
-//! database, as the recovery kit opens only that, and the bundles of builds.
+//! database, as the recovery kit opens only that, and the stored builds of engines (*bundles*). The
+//! locks are the object locks of the storages.
 //!
 //! Locking every own backup for that long would keep thousands of them. So the long lock moves to
 //! the newest one once a day, and after each change that a recovery must know of.

@@ -65,7 +65,8 @@ pub async fn run(app: Arc<App>, is_automatic: bool, shutdown: CancellationToken)
     let Some(dir) = app.options.self_backup_dir.clone() else { return };
     let mut changes: Option<ObservedChanges> = None;
     if is_automatic {
-        // After a recovery or take-over, the storages must learn at once which history is live.
+        // After a recovery or take-over, a copy must be made at once, so that the next recovery
+        // does not use a copy of the replaced database.
         let is_requested = false;
         run_supervised(&app, NAME, check(&app, &dir, &mut changes, is_requested)).await;
     }
@@ -139,13 +140,14 @@ pub async fn check(
 async fn copy_to_storages(
     app: &App,
     dir: &Path,
-    mark: &str,
+    fingerprint: &str,
     due_storages: Vec<(StorageRow, SelfBackupStatus)>,
 ) -> Result<()> {
     let id = BackupId::new();
     let made_at = app.now();
     // The keys must exist before the database is copied, so that a recovered Mainstay has them.
     let repository = control_plane_key::load_or_generate(app).await?.repository;
+    // `own_key` generates the key of a cluster that has none yet.
     for cluster in crate::services::clusters::topology::cached_clusters(app).await?.clusters() {
         crate::services::storages::repositories::own_key(app, &cluster.id).await?;
     }
@@ -161,7 +163,7 @@ async fn copy_to_storages(
             Ok(StoredControlPlane { stored, refusal }) => {
                 status.deletion_refusal = refusal;
                 status.locked_until = lock_new_copy(app, &row, &stored.snapshot).await;
-                let covers = mark.to_string();
+                let covers = fingerprint.to_string();
                 let repository = Some(repository.clone());
                 status.last = Some(LastSelfBackup {
                     at: made_at,
@@ -251,6 +253,7 @@ async fn delete_local_copies(dir: &Path) -> Result<()> {
                 std::fs::remove_dir_all(entry.path())?;
             }
         }
+        // This fails if other files are left.
         let _ = std::fs::remove_dir(&dir);
         Ok(())
     })

@@ -1,4 +1,5 @@
-//! Stores each build that a cluster uses once in every off-site storage.
+//! Stores each build that a cluster uses once in every off-site storage. The stored form of a build
+//! is a *bundle*. With it, a recovery needs no repository of packages.
 
 use crate::{
     App,

@@ -267,6 +267,7 @@ async fn rebuild(
     } else {
         before.coordination.lease_ms
     };
+    // The number is the time, but exceeds all earlier ones even if the clock was set back.
     let incarnation =
         app.now().micros().max(before.coordination.incarnation.max(last_incarnation) + 1);
     let mut tx = app.store.begin_write().await?;

@@ -48,8 +48,8 @@ pub async fn appoint_watchers(app: &App) -> Result<()> {
     let watcher_count = if channels.is_empty() { 0 } else { candidates.len().min(WATCHERS) };
     let watchers = &candidates[..watcher_count];
     let watch = |(rank, entry): (usize, &HostEntry)| {
-        // The flag says that the partner has priority in sending the alert: the first watcher has
-        // it.
+        // The first watcher has priority in sending the alert. So `rank > 0` tells the other one
+        // that its partner has priority.
         let partner = watchers
             .iter()
             .find(|other| other.host.id != entry.host.id)

@@ -117,6 +117,8 @@ async fn watch_creation(
     }
 }
 
+/// Makes the hosts of the nodes standbys. It skips a host with a `listen_address`, whose own
+/// address is on none of its interfaces.
 async fn appoint_standbys(app: &App, topology: &Topology) -> Result<()> {
     for id in topology.nodes.iter().filter_map(|node| node.host.as_ref()) {
         let host = app.host(id).await?;
@@ -181,7 +183,8 @@ async fn mark_fenced(app: &App, node: &Node) -> Result<()> {
     store::commit(tx).await
 }
 
-/// Asks the host that had the file to lead, as it also has the storage `local` and the flags.
+/// Asks the host that had the database file before high availability to lead again. That host also
+/// has the storage `local` and the server's command-line flags.
 async fn hand_back(app: &App, record: &SystemCluster) -> Result<()> {
     let Some(home) = app.agent.joined_host(&record.home) else { return Ok(()) };
     if !home.host.standby {

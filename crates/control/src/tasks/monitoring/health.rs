@@ -191,6 +191,7 @@ async fn lasting_conditions(
                 on_host.push(entry.clone());
             }
         }
+        // Let other tasks run, as this loop is long with many clusters.
         consume_budget().await;
     }
     for host in &hosts {
@@ -301,7 +302,8 @@ fn cluster_conditions(
     conditions.extend(collations::condition(cluster, &nodes, active_alerts));
     conditions.extend(damaged_nodes::conditions(health, active_alerts));
     conditions.extend(engine_warnings::conditions(health, active_alerts, pending, now));
-    // The sentences quote what the nodes have reported.
+    // A condition's text may quote the command of an action that a node has reported. The condition
+    // then offers that action too.
     let reported: Vec<_> = health.nodes.iter().flat_map(|n| n.seen.all_actions()).collect();
     for condition in &mut conditions {
         condition.actions = condition.message().with_quoted(&reported).actions;

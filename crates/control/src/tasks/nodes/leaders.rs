@@ -78,7 +78,7 @@ pub async fn all(app: &App) -> Result<()> {
     let routes = polling::routes(app, None).await?;
     let cache = cached_clusters(app).await?;
     let configured_hosts = poll_in_turn(app, configured_hosts, &cache).await;
-    note_hosts(app, &all_hosts, &configured_hosts);
+    mark_unsynced_if_hosts_changed(app, &all_hosts, &configured_hosts);
     forget_deleted(app, &cache);
     let mut to_sync = vec![];
     for topology in cache.all().filter(|topology| !topology.cluster.setup.attached) {
@@ -160,7 +160,7 @@ async fn poll_in_turn<'a>(
 }
 
 /// Marks all clusters as out of sync if a host has changed, or is new or back.
-fn note_hosts(app: &App, all_hosts: &[Host], configured_hosts: &[&Host]) {
+fn mark_unsynced_if_hosts_changed(app: &App, all_hosts: &[Host], configured_hosts: &[&Host]) {
     let mut synced = app.failover.synced.lock();
     if synced.hosts != all_hosts
         || configured_hosts.iter().any(|host| !synced.synced_hosts.contains(&host.id))
@@ -259,7 +259,7 @@ async fn sync_cluster(
     )
     .await;
     let are_sent = !are_sent.into_iter().collect::<Result<Vec<bool>>>()?.contains(&false);
-    // A backup would be interrupted with the first host.
+    // No backup starts while the first host shuts down, as that would interrupt it.
     if stored.to_back_up.contains(id)
         && is_primary_serving(app, &topology)
         && !shutdowns::is_under_way(app, &None)
@@ -272,8 +272,9 @@ async fn sync_cluster(
         && !shutdowns::keeps_primary(app, &topology);
     let is_configured =
         |node: &&Node| configured_hosts.iter().any(|host| host.id_unless_first() == node.host);
-    // An active record is paused if it has the wrong mode or failover is no longer possible,
-    // except that of the system cluster. Without an active record, the agents get control as soon as they can take it.
+    // An active record is paused if it has the wrong mode or failover is no longer possible, except
+    // that of the system cluster. Without an active record, the agents get control as soon as they
+    // can take it.
     match leader_record {
         Some(leader_record)
             if !cluster.is_system()

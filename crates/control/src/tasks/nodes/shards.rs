@@ -59,7 +59,8 @@ pub(crate) async fn all(app: &App, imbalanced_since: &mut ImbalancedSince) -> Re
         conditions.extend(crowded_host_condition(app, &cluster, &topology.nodes, is_idle).await?);
     }
     let open = app.active_alerts().await?;
-    // An alert about keys in doubt ends only when it is acknowledged or its cluster is deleted.
+    // Keys are in doubt if an interrupted slot move has left them with two values, or may have lost
+    // them. The alert about them ends only when it is acknowledged or its cluster is deleted.
     for alert in open.iter().filter(|alert| alert.condition.kind == AlertKind::KeysInDoubt) {
         let is_deleted =
             alert.condition.cluster.as_ref().is_none_or(|cluster| cache.get(cluster).is_none());

@@ -1,12 +1,12 @@
 //! Verifies the data of rewound nodes while they replicate. A node's host reads its pages in parts,
 //! and a verified node judges those that a checksum cannot. Damage leads to a full copy.
 //!
-//! The mark in the node's data directory decides, and the one in its row follows it. The progress
-//! is not stored, so a verification starts over after a restart.
-//!
 //! A node is *rewound* when a former primary becomes a replica without a full copy. It carries an
 //! "unverified" *mark* until its pages were compared with those of the *reference*, a verified
 //! node.
+//!
+//! The mark in the node's data directory decides, and the one in its row follows it. The progress
+//! is not stored, so a verification starts over after a restart.
 
 use crate::{
     App,
@@ -36,8 +36,9 @@ const PART_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_SECONDS: i64 = 10;
 /// A damaged primary cannot get a copy, but a user may repair or restore its data.
 const DAMAGED_PRIMARY_SECONDS: i64 = 3600;
-/// A statement that gives replicas their own values also ends the recovery window. The backup that
-/// starts the next one gets this long to begin, as it would have to wait for a copy.
+/// The full copy of a replica waits this long if a statement has given it other values than its
+/// primary. Such a statement also ends the recovery window, and the backup that starts the next
+/// window should begin first. Otherwise it would have to wait for the copy.
 const BASE_BACKUP_LEAD_SECONDS: i64 = 15;
 /// With more undecided pages, the scan waits for a checkpoint of the verified node.
 const MAX_UNDECIDED: usize = 20_000;
