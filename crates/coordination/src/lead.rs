@@ -15,7 +15,9 @@
 //! - `Held`: the successor has the key, and is being promoted.
 //!
 //! *Candidates* are the replicas that may take over. A *promise* is a candidate's word that it
-//! joins no election for one lease. A node's *gate* lets clients through until a deadline.
+//! joins no election for one lease. A node's *gate* lets clients through until a deadline. While
+//! the key is *paused*, the control plane decides the roles, and no agent takes over. A *grant*
+//! lets a replica acknowledge writes: see `grants`.
 
 mod candidates;
 mod grants;

@@ -28,9 +28,9 @@ pub trait Backups: Send + Sync {
     /// were read to their end. Dropping the source releases everything that it holds on the server.
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>>;
 
-    /// Runs on the primary before a replica is backed up. It writes what that backup should have,
-    /// such as a checkpoint if it would hold much log for its size, and returns the position that the
-    /// replica has to reach first.
+    /// Runs on the primary before a replica is backed up. It may write something that the backup
+    /// needs: PostgreSQL writes a checkpoint if the backup would otherwise contain much WAL, and
+    /// MySQL records its disabled events. Returns the position that the replica has to reach first.
     async fn shorten_replica_backup(&self, _primary: &Node) -> Result<Option<WalPosition>> {
         Ok(None)
     }

@@ -99,16 +99,16 @@ impl EgressPolicy {
     }
 }
 
-/// Chooses the route, given `judged`, the result of resolving and checking the host. Behind a
+/// Chooses the route, given `resolved`, the result of resolving and checking the host. Behind a
 /// proxy, external names often do not resolve locally. They are allowed only with TLS, which no
 /// metadata server speaks.
 fn route(
     scheme: &str,
     proxy: Option<&'static Secret>,
-    judged: Result<Vec<SocketAddr>>,
+    resolved: Result<Vec<SocketAddr>>,
 ) -> Result<EgressRoute> {
-    match (proxy, judged) {
-        (None, judged) => judged.map(EgressRoute::Direct),
+    match (proxy, resolved) {
+        (None, resolved) => resolved.map(EgressRoute::Direct),
         (Some(_), Err(e)) if e.code != ErrorCode::HostUnknown => Err(e),
         (Some(_), Err(e)) if scheme != "https" => {
             Err(e.context("a name that only the proxy knows needs https"))

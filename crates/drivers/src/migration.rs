@@ -272,7 +272,7 @@ impl<T: SourceStaysWritable> AllowSourceWrites for T {
 
 /// Live migration: the target replicates from a source that takes writes until the cutover. The
 /// objects that this creates on both sides are called `name`, which has only lower-case letters,
-/// digits and underscores.
+/// digits and underscores. `before` is [`MigrationPreflight::source_state`].
 #[async_trait]
 pub trait LiveMigration: Send + Sync {
     /// Copies the source's data to the target, and starts replicating its changes. Returns what was

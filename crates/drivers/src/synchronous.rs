@@ -91,6 +91,7 @@ pub trait ReplicaLink: Send {
     ) -> Result<LinkState>;
 }
 
+/// The state of a replica's connection to its primary.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LinkState {
     /// The position in bytes, while the replica is connected and applies changes.

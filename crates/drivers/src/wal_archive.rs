@@ -143,6 +143,7 @@ impl std::fmt::Display for ReplayTarget {
 /// the recovery window, so it must not be used if the host may be the cause.
 pub fn replay_error(reason: String, last_good: Option<Time>) -> Error {
     let error = Error::integrity(reason).with_code(ErrorCode::ReplayFailed).with_field("until");
+    // The last good moment is offered as a choice for `until`. `last_good_moment` reads it back.
     Error { choices: last_good.iter().map(Time::to_string).collect(), ..error }
 }
 

@@ -12,7 +12,7 @@ use mainstay_model::{
 };
 use std::collections::BTreeSet;
 
-/// Whose word a primary takes for a write, as found by a probe.
+/// Who acknowledges the writes of a primary, as found by a probe.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Acknowledgers {
     /// Nothing contradicts what the engine was told.
@@ -87,10 +87,12 @@ impl FailoverMachine {
 
     /// Whether the last probe has found that a write can be acknowledged without any candidate.
     pub(super) fn is_unguarded(&self) -> bool {
-        self.observation.acknowledgers == Acknowledgers::Foreign || self.is_alone(&self.observation)
+        self.observation.acknowledgers == Acknowledgers::Foreign
+            || self.waits_for_nobody(&self.observation)
     }
 
-    fn is_alone(&self, observation: &EngineObservation) -> bool {
+    /// Whether the engine has waited for no replica at some moment since it was last configured.
+    fn waits_for_nobody(&self, observation: &EngineObservation) -> bool {
         let is_fresh = |asked_at| asked_at > self.primary.configured_at;
         matches!(observation.acknowledgers, Acknowledgers::Nobody { asked_at } if is_fresh(asked_at))
     }
@@ -99,15 +101,17 @@ impl FailoverMachine {
         let waits = self.primary.waits_for.as_ref().is_some_and(|(nodes, _)| !nodes.is_empty());
         let has_foreigner_left = self.observation.acknowledgers == Acknowledgers::Foreign
             && observation.acknowledgers != Acknowledgers::Foreign;
-        if has_foreigner_left || waits && self.is_alone(observation) {
+        if has_foreigner_left || waits && self.waits_for_nobody(observation) {
             self.forget_sync_start();
         }
     }
 
-    /// Takes a poll of `primary` on the replica's side. Returns whether to follow it, and the ticket
-    /// for the next grant. A grant without the current ticket may have been sent before its end.
+    /// Handles a poll from `primary`'s agent on the replica's side. Returns whether to follow it,
+    /// and the ticket for the next grant. A *ticket* is a number that a grant must repeat, and that
+    /// rises with each poll that ends the grant. So a delayed grant from before that end is
+    /// refused.
     pub fn admit_poll(&mut self, primary: &NodeId, grant: Option<u64>) -> (bool, u64) {
-        // The tickets of an agent are above those from before its restart.
+        // The agent's start is in the high bits, so its tickets exceed those from before a restart.
         let ticket = self.tickets.entry(primary.clone()).or_insert((self.started + 1) << 16);
         if grant.is_none() {
             *ticket += 1;
