@@ -50,7 +50,7 @@ impl DatabaseManager for MariaDb {
                 "SELECT COALESCE(SUM(DATA_LENGTH + INDEX_LENGTH), 0) FROM information_schema.TABLES WHERE TABLE_SCHEMA = {}",
                 literal(&name)
             );
-            // A table may be locked.
+            // The query can fail on a locked table. The size is then unknown.
             let size_bytes = session
                 .scalar("reading sizes", &size_query)
                 .await

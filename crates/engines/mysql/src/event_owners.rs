@@ -1,8 +1,9 @@
 //! Keeps each scheduled event of a multi-primary cluster on one node.
 //!
 //! An event is enabled or disabled on its owner: the node that last created or altered it. The
-//! other nodes mark it as replicated, whatever its state is. A copy of the owner's data would be a
-//! second owner, so a node starts with its scheduler off, and first gives up the events of a copy.
+//! other nodes mark it as replicated, whatever its state is. A node whose data was copied from the
+//! owner would be a second owner. So a node starts with its scheduler off, and first gives up the
+//! events that came with such a copy.
 
 use crate::{
     connect::{Session, admin_session, literal, peer_session},

@@ -1,14 +1,14 @@
 //! Re-enables scheduled events. A replica marks replicated events as disabled, so a node that
 //! becomes primary, by promotion or from a replica's backup, must enable them again.
 //!
-//! A replica does not know which events their owner has disabled. So the primary lists those in a
-//! replicated table, which exists only once there was such an event.
+//! A replica does not know which events a user has disabled on purpose. So the primary lists those
+//! in a replicated table, which exists only once there was such an event.
 
 use crate::connect::{Rows, Session, admin_session, ident, literal};
 use mainstay_drivers::{Result, engine::Node};
 
 /// Selects the disabled events, with the time at which each was last altered.
-const DISABLED: &str = "
+const SELECT_DISABLED: &str = "
     SELECT CAST(EVENT_SCHEMA AS BINARY) AS db, CAST(EVENT_NAME AS BINARY) AS name,
         FLOOR(UNIX_TIMESTAMP(LAST_ALTERED)) AS altered
     FROM information_schema.EVENTS WHERE STATUS = 'DISABLED' ORDER BY 1, 2";
@@ -91,11 +91,11 @@ pub(super) async fn record_disabled_or_warn(node: &Node) {
 /// Writes the list, unless it is up to date.
 async fn update_list(session: &mut Session) -> Result<()> {
     const ACTION: &str = "recording its disabled events";
-    let disabled = session.rows(ACTION, DISABLED).await?;
+    let disabled = session.rows(ACTION, SELECT_DISABLED).await?;
     if disabled == read_list(session, ACTION, LISTED).await? {
         return Ok(());
     }
-    let fill = format!("INSERT INTO mysql.mainstay_disabled_events {DISABLED}");
+    let fill = format!("INSERT INTO mysql.mainstay_disabled_events {SELECT_DISABLED}");
     let clear = "DELETE FROM mysql.mainstay_disabled_events";
     let statements = [CREATE_LIST, "BEGIN", clear, fill.as_str(), "COMMIT"].map(String::from);
     session.run_all(ACTION, &statements).await

@@ -6,7 +6,8 @@
 //! - A backup has no rows of `MEMORY` tables.
 //!
 //! The log's tool prints a comment for each event of a statement, and then one `BINLOG` statement
-//! with all of them. The mode is set before that one.
+//! with all of them. The mode is set before that one: `IDEMPOTENT` skips missing rows, and `STRICT`
+//! fails on them.
 
 use crate::{
     connect::Session,
@@ -103,6 +104,7 @@ impl ModeSwitch {
         output.flush()
     }
 
+    /// Writes the `SET` for the mode that `statement` needs, unless the mode stays `STRICT`.
     fn set_mode(&mut self, statement: &Statement, output: &mut impl Write) -> io::Result<()> {
         let is_memory_table = |name: &String| self.memory_tables.contains(name);
         let mode = if self.is_renamed || statement.tables.iter().any(is_memory_table) {
@@ -122,6 +124,8 @@ impl ModeSwitch {
         writeln!(output, "SET {variable} = {mode}/*!*/;")
     }
 
+    /// Notes whether the statement may rename a `MEMORY` table. The text is only searched, not
+    /// parsed, so this errs towards yes.
     fn read_sql(&mut self, line: &str, statement: &mut Statement) {
         let line = line.replace('`', "").to_lowercase();
         let is_named = |name: &String| {

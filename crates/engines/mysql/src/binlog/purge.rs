@@ -131,7 +131,8 @@ async fn count_fully_read(node: &Node, logs: &[BinaryLog], reached: u64) -> Resu
     Ok(count)
 }
 
-/// Returns the position before the first transaction of a log.
+/// Returns the position before the first transaction of a log. Like all positions of this engine,
+/// it is a number of transactions times [`TRANSACTION_BYTES`], not an offset in a file.
 async fn start_position(node: &Node, session: &mut Session, log: &BinaryLog) -> Result<u64> {
     let unknown = || {
         Error::unavailable(
@@ -139,6 +140,7 @@ async fn start_position(node: &Node, session: &mut Session, log: &BinaryLog) -> 
             format!("{} does not tell where {} begins", node.plan.name, log.name),
         )
     };
+    // One of the first events of a log lists the transactions that came before it.
     let show = format!("SHOW BINLOG EVENTS IN {} LIMIT 3", literal(&log.name));
     let events =
         timeout(SHOW_TIMEOUT, session.rows(ACTION, &show)).await.map_err(|_| unknown())??;

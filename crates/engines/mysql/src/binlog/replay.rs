@@ -107,7 +107,8 @@ pub(super) async fn run(node: &Node, goal: ReplayTarget) -> Result<Check> {
     let plan = tokio::task::spawn_blocking(move || plan_replay(&log_dir, base, goal.until))
         .await
         .map_err(Error::internal)??;
-    // Sequence numbers continue from the backup's. The largest rows need the largest statements.
+    // Sequence numbers continue from the backup's. `max_allowed_packet` gets its maximum, 1 GiB,
+    // because a large row is replayed as one large statement.
     let state = format!("SET GLOBAL gtid_binlog_state = '{}'", base.position().text);
     session
         .run_all(

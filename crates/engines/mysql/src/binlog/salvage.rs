@@ -41,9 +41,9 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    /// Reads the logs in `data` from the newest one for which `follows_replica` is true. That gets
-    /// a log and its size, and says whether the replica has every transaction before that log.
-    /// Returns `None` if there is no such log.
+    /// Reads the logs in `data` from the newest one for which `follows_replica` is true. That
+    /// function is given a log and its size, and says whether the replica has every transaction
+    /// before that log. Returns `None` if there is no such log.
     pub async fn read(
         data: &Path,
         gtid_type: u8,
@@ -126,7 +126,7 @@ fn staging_dir(node: &Node) -> PathBuf {
 }
 
 /// Undoes [`Tail::stage`] and starts replication again, as the promotion may still be undone.
-/// `status` is the one before.
+/// `status` is the replica's status from before the staging.
 pub(crate) async fn resume(node: &Node, session: &mut Session, status: &NamedRow) -> Result<()> {
     let was_receiving = status.get("Slave_IO_Running").is_some_and(|state| state != "No");
     let threads = if was_receiving { "" } else { " SQL_THREAD" };

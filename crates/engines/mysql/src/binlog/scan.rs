@@ -57,14 +57,15 @@ pub(super) struct ScanInput {
     pub node: NodeId,
     pub data: PathBuf,
     pub spool: PathBuf,
-    /// The position up to which the spool has the logs, in bytes.
+    /// The position up to which the spool has the logs, as `WalPosition::bytes`.
     pub spooled: Option<u64>,
     pub sources: Vec<SourceLog>,
 }
 
 impl Scan {
-    /// Loads the state. A spool without one starts anew. If that spool `has_logs`, the server's
-    /// present tables do not tell which engines they had at its end.
+    /// Loads the scan's state from the spool, or starts a new one. If it is new although the spool
+    /// `has_logs`, the tables' storage engines count as unknown: they may have changed since the
+    /// spool's end.
     pub async fn load(node: &Node, spool: &Path, has_logs: bool) -> Result<Scan> {
         let stored = files::read(spool.join(FILE)).ok();
         let stored = stored.and_then(|bytes| serde_json::from_slice::<Scan>(&bytes).ok());
@@ -129,6 +130,8 @@ impl Scan {
         Ok(first.map(|index| (index, FIRST_EVENT_OFFSET)))
     }
 
+    /// Searches a log from the offset `from` on for unrepeatable statements. The first one that is
+    /// not in the spool yet becomes the [`Stop`].
     fn read_log(
         &mut self,
         input: &ScanInput,

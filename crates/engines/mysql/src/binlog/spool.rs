@@ -1,6 +1,10 @@
 //! The spool: copies of the primary's binary logs that wait to be archived. The copies are numbered
 //! consecutively, whichever node they come from, and `list.json` records the transaction range of
 //! each.
+//!
+//! `bytes` has two meanings here. That of a log is the size of its file. That of a [`WalPosition`]
+//! is no size: this engine counts transactions, but shared code measures lag in bytes, so a
+//! position holds the count multiplied by [`TRANSACTION_BYTES`].
 
 use super::walk::FIRST_EVENT_OFFSET;
 use mainstay_drivers::{Result, files, wal_archive::WalArchiveEnd};
@@ -34,6 +38,7 @@ pub(super) struct SpooledLog {
     pub from: u64,
     /// The last transaction up to the log's end.
     pub last: WalPosition,
+    /// The size of the copy's file.
     pub bytes: u64,
 }
 
@@ -44,6 +49,7 @@ impl SpooledLog {
 
     /// Returns the number of transactions up to the log's end.
     fn end_count(&self) -> u64 {
+        // The position holds this count times a fixed factor, so the division is exact.
         self.last.bytes / TRANSACTION_BYTES
     }
 

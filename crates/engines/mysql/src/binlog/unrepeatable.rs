@@ -12,7 +12,8 @@ use mainstay_model::error::sanitize;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The functions whose result depends on something that the log lacks. It has the time of `NOW()`.
+/// The functions whose result depends on something that the log lacks. `NOW()` is not among them,
+/// because the log records the time.
 #[rustfmt::skip]
 const VOLATILE_FUNCTIONS: &[&str] = &[
     "UUID", "UUID_SHORT", "UUID_V4", "UUID_V7", "SYS_GUID", "RAND", "RANDOM_BYTES",
@@ -25,7 +26,7 @@ const VOLATILE_WORDS: &[&str] =
 const FILLING_WORDS: &[&str] =
     &["RENAME", "EXCHANGE", "CONVERT", "IMPORT", "INSERT", "REPLACE", "LOAD"];
 const MEMORY_ENGINES: &[&str] = &["MEMORY", "HEAP"];
-/// No definition of a table has more.
+/// Only this many tokens of a statement are read. No table definition is longer.
 const MAX_TOKENS: usize = 1_000_000;
 /// Beyond this number, the empty tables are forgotten.
 const MAX_EMPTY_TABLES: usize = 2000;
