@@ -222,8 +222,11 @@ pub(crate) async fn begin_after_failed_test(
 }
 
 /// The backup that `latest` means: the newest one that can be restored, from `storage` if one is
-/// given. One whose data was replaced counts only if there is no other, and then only if it is no
-/// safety backup of a restore. One with messages outranks newer ones without.
+/// given.
+///
+/// A backup of data that has since been replaced counts only if there is no other. The safety
+/// backup that a restore made of such data never counts. For a message broker, a backup with
+/// messages outranks newer ones that may have only the definitions of queues.
 pub async fn latest(app: &App, cluster: &ClusterId, storage: Option<&StorageId>) -> Result<Backup> {
     let is_in_storage = |b: &Backup| {
         storage.is_none_or(|id| b.copies.iter().any(|copy| copy.is_good() && copy.storage == *id))

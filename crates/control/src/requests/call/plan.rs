@@ -58,7 +58,8 @@ impl Plan {
         self.warn_after_effect(warnings)
     }
 
-    /// Like [`Self::warn`], but a dry run has these in its header, as the request itself does.
+    /// Like [`Self::warn`], but a dry run returns these warnings in the response header, as the
+    /// real request does.
     pub fn warn_in_header(
         mut self,
         warnings: impl IntoIterator<Item = impl Into<Message>>,

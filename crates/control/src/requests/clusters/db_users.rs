@@ -47,7 +47,8 @@ pub async fn list_db_users(call: Call, id: String) -> Result<dto::List<dto::DbUs
 
 fn view(user: DbUser, last_login: LastDbLogin) -> dto::DbUser {
     let access = match user.access {
-        // Released clients know only the levels, so an imported user has the highest that it may reach.
+        // An imported user keeps its own grants, which fit no level. Released clients know only
+        // levels, so it is shown with the highest one that it may reach.
         _ if user.keeps_grants => dto::AccessLevel::Owner,
         DbAccess::ReadOnly if user.is_consumer => dto::AccessLevel::Consume,
         DbAccess::ReadOnly => dto::AccessLevel::ReadOnly,
@@ -146,8 +147,8 @@ fn expired(cluster: &Cluster, name: &str) -> Error {
         .with_action(extend)
 }
 
-/// Refuses to limit a user to `keys` if the cluster's build has a hole in such limits, unless
-/// `accepted` names it.
+/// Refuses to limit a user to `keys` if the cluster's build has a known vulnerability in such
+/// limits, unless `accepted` names that vulnerability.
 async fn require_accepted_limits(
     app: &App,
     cluster: &Cluster,

@@ -38,9 +38,12 @@ pub fn move_requires_tls(app: &App, cluster: &Cluster) -> bool {
     exposed_address(app).is_some() && cluster.read_write.is_local() && !cluster.setup.require_tls
 }
 
-/// Which clients a cluster admits that is restored from a backup of `original`: no more than that
-/// one does. If it is lost, its newest backup counts and not the restored one, because an address
-/// may have been removed in between. `newest` is the newest backup in a storage that is recovered.
+/// Decides which clients may connect to a cluster that is restored from a backup of `original`. It
+/// admits no more clients than `original` does.
+///
+/// If `original` is lost, the access recorded in its newest backup counts. The restored backup may
+/// be older, and list an address that was removed since. When a storage is recovered, `newest` is
+/// the newest backup in it.
 pub(crate) async fn restored_access(
     app: &App,
     original: &ClusterId,

@@ -227,7 +227,8 @@ pub async fn upgrade(
     planned: CheckedUpgrade,
     rehearse: bool,
 ) -> Result<OperationId> {
-    // An upgrade by copy in its window is refused by its operation, so that users hear of it.
+    // An upgrade by copy is not checked here but by its operation. If it starts in a maintenance
+    // window, users then see the refusal as a failed operation.
     if rehearse || matches!(planned.how, UpgradeMethod::Restart) {
         guard_stop(app, by, cluster).await?;
     }

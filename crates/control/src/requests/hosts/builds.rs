@@ -1,4 +1,8 @@
 //! Builds of engines: list, install, verify and remove them.
+//!
+//! A *build* is a release of an engine that Mainstay installs itself. A *spec* is how a user names
+//! one, such as `postgres@18+postgis`. The packages of an *unresolved* build are chosen only when
+//! it is installed.
 
 use crate::{
     Actor, App,
@@ -97,6 +101,8 @@ pub async fn list_engine_builds(call: Call) -> Result<dto::List<dto::BuildOnHost
 async fn find(call: &Call, spec: &str) -> Result<BuildPlacement> {
     let mut all = list(&call.app).await?;
     all.retain(|placed| {
+        // With nothing left to download, the first host has the files. That does not hold for an
+        // unresolved build, whose size is only an estimate.
         !placed.hosts.is_empty() || placed.build.download_bytes == 0 && !placed.build.unresolved
     });
     let builds: Vec<EngineBuild> = all.iter().map(|placed| placed.build.clone()).collect();
@@ -119,7 +125,7 @@ async fn find(call: &Call, spec: &str) -> Result<BuildPlacement> {
 
 pub async fn install_engine(call: Call, request: dto::InstallEngines) -> Result<Plan> {
     let planned = plan_install(&call.app, &request.engines, &request.hosts).await?;
-    record_builds(&call, &planned.builds);
+    set_audit_object(&call, &planned.builds);
     let hosts: String = planned.hosts.iter().map(|(_, name)| format!(" and on {name}")).collect();
     let has_unresolved = planned.builds.iter().any(|build| build.unresolved);
     let summary = format!("these builds will be installed on the first host{hosts}");
@@ -133,7 +139,7 @@ pub async fn install_engine(call: Call, request: dto::InstallEngines) -> Result<
 }
 
 /// Sets these builds as the object for the audit log.
-fn record_builds(call: &Call, builds: &[EngineBuild]) {
+fn set_audit_object(call: &Call, builds: &[EngineBuild]) {
     let specs = builds.iter().map(EngineBuild::spec).collect::<Vec<_>>().join(" ");
     call.on("build", &specs, &specs);
 }
@@ -181,6 +187,7 @@ pub async fn plan_install(app: &App, specs: &[String], host_names: &[String]) ->
     let mut install = Install { builds: vec![], hosts: vec![] };
     for name in host_names {
         let host = requests::hosts::resolve(app, name).await?;
+        // The client is not needed, but asking for it fails if the host is unreachable.
         app.agent.client(host.id_unless_first().as_ref())?;
         install.hosts.extend(
             host.id_unless_first()
@@ -189,10 +196,12 @@ pub async fn plan_install(app: &App, specs: &[String], host_names: &[String]) ->
         );
     }
     for spec in specs {
+        // If the spec means an unresolved build, its source is asked first what it offers now.
         let known = builds::settle_spec(app, spec).await?;
         let chosen = choose(app, spec, &known).await?;
         // Add the builds that the chosen one needs on any of the hosts, preferring installed ones.
-        // The hosts are asked only about a build that needs no download.
+        // Only a vendor's archive needs other builds, such as Java. An archive is uploaded, so the
+        // hosts need not be asked about a build that has something to download.
         let mut needed = vec![];
         for host in std::iter::once(None)
             .chain(install.hosts.iter().map(|(key, _)| Some(key)))
@@ -352,6 +361,6 @@ pub async fn upload_engine(call: Call, upload: String, part: dto::DumpPart) -> R
 /// download.
 pub async fn import_engine(call: Call, upload: String) -> Result<dto::ImportedBuilds> {
     let items = call.app.agent.call(&ImportUpload { upload }).await?;
-    record_builds(&call, &items);
+    set_audit_object(&call, &items);
     Ok(dto::ImportedBuilds { items })
 }

@@ -1,4 +1,5 @@
-//! Shows what clusters keep on their disks, and frees what is not their databases.
+//! Shows what clusters keep on their disks, and frees the space that is used by anything other than
+//! their databases.
 
 use crate::{
     App, app,
@@ -121,7 +122,8 @@ async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<dto::Dis
                 | DiskUseKind::WorkingFiles => None,
                 // The server deletes or reuses all other WAL by itself.
                 DiskUseKind::Log if has_slots => delete_slot_command(app, &topology.cluster),
-                // All of a binary log counts as needed where a consumer may read it.
+                // A replication user may read any part of the binary log, so none of it can be
+                // freed.
                 DiskUseKind::Log => (!topology.accounts.has_replication_user())
                     .then(|| format!("mainstay disk free {cluster}")),
                 DiskUseKind::WalBuffer => Some(format!("mainstay cluster pitr off {cluster}")),

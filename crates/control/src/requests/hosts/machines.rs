@@ -85,6 +85,7 @@ pub async fn plan(
     let plan = choose_plan(plans, order).map_err(|e| {
         e.with_hint(format!("see `mainstay provider plans {} --region {region}`", account.name))
     })?;
+    // The image is not needed yet, but the request must fail now if there is none.
     provider.image(&region, &plan.architecture).await?;
     let names = match name {
         Some(name) => vec![join::validate_unused_name(app, name).await?],

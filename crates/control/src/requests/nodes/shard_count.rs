@@ -1,6 +1,5 @@
 //! Changes the number of a cluster's shards. Giving shards to a cluster that has none is a
-//! conversion. `lower_sizes` are the memory settings that a conversion lowers, as more nodes share
-//! the hosts.
+//! conversion.
 
 use crate::{
     App, app,
@@ -44,6 +43,7 @@ struct PlannedReshard {
     removed: Vec<String>,
     warnings: Vec<Message>,
     state: reshard::State,
+    /// The memory settings that a conversion lowers, as more nodes share the hosts.
     lower_sizes: Vec<RecommendedSetting>,
 }
 
@@ -139,8 +139,9 @@ async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedReshard
         cluster.shard_of(node).is_some_and(|shard| !numbers.contains(&shard.number))
     };
     let mut warnings = plan::nodes::shards::warnings(count as usize, nodes_per_shard - 1);
-    // The first warning is about cluster clients, which a sharded cluster has already. The second
-    // is about failover, and matters only if there will be too few shards for it.
+    // There are two warnings: that applications need a cluster client, and what failover can do. A
+    // conversion shows both. A cluster that has shards already gets only the second, and only if
+    // too few shards remain for failover. `split_off` returns the warnings from its index on.
     if !converts {
         warnings =
             warnings.split_off(if count < plan::nodes::shards::MIN_SHARDS_FOR_FAILOVER as u32 {
@@ -199,8 +200,11 @@ async fn lower_sizes(
     if hosts.is_empty() {
         return Ok(vec![]);
     }
-    let kind = (cluster.engine.as_str(), cluster.version.as_str(), cluster.setup.plan.as_ref());
-    let recommended = settings::recommend_for_hosts(app, kind, hosts, settings::Nodes::New).await?;
+    let engine_version_plan =
+        (cluster.engine.as_str(), cluster.version.as_str(), cluster.setup.plan.as_ref());
+    let recommended =
+        settings::recommend_for_hosts(app, engine_version_plan, hosts, settings::Nodes::New)
+            .await?;
     Ok(plan::nodes::shards::lowered_size_settings(cluster, recommended))
 }
 

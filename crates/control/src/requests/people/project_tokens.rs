@@ -82,7 +82,7 @@ pub async fn create_token(call: Call, request: dto::CreateToken) -> Result<dto::
 }
 
 pub async fn revoke_token(call: Call, id: String) -> Result<()> {
-    // The text is not repeated: it may be a token instead of an ID.
+    // The error does not quote `id`, as the user may have passed the secret token by mistake.
     let missing = || {
         let list = ActionKind::ShowTokens.action().short();
         let message = format!("there is no API token with this ID; {list} shows all tokens");

@@ -1,4 +1,5 @@
-//! The linked accounts and their rights, for the lists of users and members.
+//! The accounts at the identity provider that are linked to users, and their rights, for the lists
+//! of users and members.
 
 use crate::{
     App,

@@ -119,7 +119,8 @@ async fn sign_in(app: &App, trial: &Trial, code: &Secret) -> Result<dto::SsoTest
     let mut report = new_report(&mut tx, &settings, &identity).await?;
     if let Some(account) = sso::account_of_person(&mut tx, &settings.issuer, &identity).await? {
         report.user = Some(store::users::get(&mut tx, &account.user).await?.name);
-        // At Dex, this sign-in has revoked the user's stored token.
+        // The identity provider Dex revokes the user's stored refresh token at this sign-in, so the
+        // new one replaces it.
         if let Some(token) = token.as_ref().filter(|_| account.confirmed_at.is_some()) {
             store::sso::put_refresh_token(&mut tx, app.store.sealer(), &account.user, token)
                 .await?;

@@ -1,4 +1,5 @@
-//! Starts the trial of a migration's definitions for a check, and collects its result.
+//! Starts a trial for the check of a migration, and collects its result. A *trial* loads the
+//! source's definitions into a scratch server, to find obstacles early.
 
 use crate::{
     App,
@@ -75,7 +76,8 @@ fn key(verb: &TryDefinitions) -> TrialKey {
     (verb.plan.cluster.clone(), migration::hash(&[&input], &[]))
 }
 
-/// A check with the trial's own name says that the trial could not run.
+/// Whether the trial ran and found no blocker. A check named `TRIAL_CHECK` means that it could not
+/// run.
 fn is_passed(checks: &[MigrationCheck]) -> bool {
     migration::require_no_blockers(checks).is_ok()
         && checks.iter().all(|check| check.name != TRIAL_CHECK)

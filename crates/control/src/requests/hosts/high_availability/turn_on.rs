@@ -89,6 +89,7 @@ async fn create(app: &App, by: &Actor) -> Result<()> {
     let submission =
         submit::submission::<CreateCluster>(&state, subject, LockMode::Exclusive, &by.name)?;
     let mut tx = app.store.begin_write().await?;
+    // Checked in the write transaction, so that the system cluster is never created twice.
     if system_cluster::read(&mut tx).await?.is_some() {
         return Ok(());
     }

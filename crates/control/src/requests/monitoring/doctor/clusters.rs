@@ -168,8 +168,8 @@ async fn assess_host_loss(
         return Ok(HostLoss::NodesOnOneHost);
     }
     let cluster = &topology.cluster;
-    // For clusters with their own failover, `leaders::outlook` would copy the description of all
-    // engines each time.
+    // For clusters with their own failover, `leaders::forecast_failover` would copy the description
+    // of all engines each time.
     let outlook = if cluster.has_own_failover() {
         let probes: Vec<_> =
             topology.nodes.iter().map(|node| (node, app.observed(&node.id))).collect();
