@@ -1,6 +1,14 @@
 //! Durable operations, one file each: state, steps, and a function for each step.
 //!
 //! [`registry`] lists all of them. The fault tests run every operation in it.
+//!
+//! Each file declares its steps with `steps!`. A `db` step runs in the transaction of the journal,
+//! and an `effect` step acts outside the database. `.no_return()` marks the point of no return.
+//! From `.disrupts()` on, clients may be paused or refused. During `.diverges()`, the roles or data
+//! of nodes may differ from what is stored. `.added()` marks a step that earlier releases lack.
+//!
+//! A *phase* is a status that an operation sets on a cluster or node. It overrides the status that
+//! probes find, until it is set to `None`.
 
 pub mod backups;
 pub mod clusters;

@@ -135,7 +135,8 @@ pub(crate) async fn child(
             unstarted.push((key, row))
         }
     }
-    // A count of 1 skips the health checks, so that a started backup is continued without one.
+    // `require_healthy_storage` checks nothing if there is only one storage. So a count of 1 lets a
+    // backup that has started continue without a health check.
     let storage_count = if started.is_empty() { storages.len() } else { 1 };
     let mut failed: Vec<Error> = vec![];
     for (key, row) in started.into_iter().chain(unstarted) {

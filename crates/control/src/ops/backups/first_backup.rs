@@ -1,7 +1,7 @@
 //! The first backup of a new or restored cluster, as a step of the operation that creates it.
 //!
-//! The cluster works without that backup, so a failure does not undo the creation. The backup is
-//! then due, and the task `first_backups` makes it.
+//! The cluster works without that backup, so a failure does not undo the creation. The task
+//! `first_backups` then makes the backup later.
 
 use crate::{
     App,

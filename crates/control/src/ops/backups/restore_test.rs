@@ -93,11 +93,12 @@ pub enum Scope {
     /// The backup with the WAL up to [`State::until`].
     #[default]
     Given,
-    /// The backup alone, as only then its counts can be compared, and again with all of its WAL.
+    /// Two restores: the backup alone, because only then can its counts be compared, and the backup
+    /// with all of its WAL.
     Separate,
     /// The backup with all of its WAL, which reads the storage only once.
     Combined,
-    /// The same, but only to prove the WAL.
+    /// Like `Combined`, but only to prove the WAL.
     Wal,
 }
 
@@ -502,6 +503,7 @@ pub(crate) fn temporary_node(
         engine: cluster.engine.clone(),
         version: version.into(),
         address: IpAddr::V4(Ipv4Addr::LOCALHOST),
+        // The agent recognizes a temporary node by this port.
         port: 1,
         settings: cluster.settings.clone(),
         accounts: topology.accounts.clone(),
@@ -520,7 +522,7 @@ pub(crate) fn temporary_node(
     }
 }
 
-/// Records what a test has proven that has passed.
+/// Records what a passed test has proven.
 async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
     if let Some(at) = state.until {
         let mut backup = store::backups::get(tx, &state.backup).await?;
@@ -565,7 +567,7 @@ fn put_checks(backup: &mut Backup, state: &State) {
 }
 
 /// Adds the result to the cluster's history of restore tests. A stuck operation has no result yet.
-/// A backup that has passed gets a result of its own if its WAL has not.
+/// If the backup passed alone but the replay of its WAL did not, two results are added.
 async fn add_to_history(
     cx: &StepContext<App>,
     tx: &mut Tx,
@@ -607,6 +609,7 @@ async fn add_to_history(
         record.checks = vec![Check::new(REPLAY_CHECK, false, end.failure().unwrap_or_default())];
     }
     if is_replay_to_blame && record.is_about_wal {
+        // The backup's own result is dated just before that of its WAL, to keep them in order.
         let at = Time(record.at.micros() - 1);
         let passed = RestoreTestRecord { at, ..new_record(RestoreTestOutcome::Passed, None) };
         store::restore_test_results::insert(tx, &passed).await?;

@@ -415,8 +415,8 @@ fn number_in(block: IpAddr, host: &str) -> Option<i64> {
     (in_block(block, number).ok()? == host).then_some(number)
 }
 
-/// Returns the address with this host number. After `127.A.B.0/24` come the other blocks of
-/// `127.A+64.0.0/16`, which no installation uses as its first block.
+/// Returns the address with this number, counted from 1. When `block`, which is `127.A.B.0/24`, is
+/// full, the numbers go on in `127.(A+64).0.0/16`, where no installation has its first block.
 fn in_block(block: IpAddr, number: i64) -> Result<String> {
     let IpAddr::V4(v4) = block else {
         return Err(Error::internal("the address block is not IPv4"));

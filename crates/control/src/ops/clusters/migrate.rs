@@ -441,6 +441,7 @@ async fn wait_for_cutover(
     topology: &Topology,
     mut failed: Option<(Time, String)>,
 ) -> Result<()> {
+    // While it waits here, the operation does not count towards the limit of parallel operations.
     let _released_slot = cx.release_slot();
     let verb = GetSourceLag {
         plan: topology.primary_plan()?,

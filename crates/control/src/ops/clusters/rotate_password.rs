@@ -19,7 +19,7 @@ pub struct State {
 }
 
 // From the first step on, the stored password differs from the nodes'. If the operation is left
-// unfinished, a start applies it.
+// unfinished, the next start of the cluster applies it.
 steps! {
     Draw = db("draw", "Generate a new password", undo).disrupts(),
     Apply = effect("apply", "Set it on every node", undo).disrupts(),

@@ -138,7 +138,8 @@ impl Operation for SetDatabase {
                 })?);
                 // Clients may have written volatile data during the backup.
                 state.guard_data(&cx.app).await?;
-                // This is noted here, as a repeated deletion may come after the database is gone.
+                // The time is taken in this step, because the step that deletes may be repeated
+                // when the database is already gone.
                 state.until = has_open_window(&cx.app, &state.cluster).await?.then(|| cx.app.now());
                 if state.until.is_none() && !state.allows_data_loss {
                     require_no_writes(cx, state).await?;

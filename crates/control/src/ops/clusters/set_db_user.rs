@@ -55,7 +55,7 @@ pub struct Overlap {
 }
 
 // From the first step on, the stored user differs from the nodes'. If the operation is left
-// unfinished, a start applies it.
+// unfinished, the next start of the cluster applies it.
 steps! {
     Record = db("record", "Save the user", undo).disrupts(),
     Apply = effect("apply", "Apply it to every node", undo),

@@ -79,7 +79,8 @@ impl Operation for SetExtension {
         match step {
             // The settings in the store are restored in the next step of the undo.
             UndoEffect::TellNodes => send_settings(cx, state, state.before.as_ref()).await,
-            // A repeated creation would only fail again.
+            // The extension existed before, so there is nothing to undo. Creating it once more
+            // would only fail again.
             UndoEffect::Apply if state.was && state.wanted => Ok(()),
             UndoEffect::Apply => set(cx, state, state.was).await,
         }

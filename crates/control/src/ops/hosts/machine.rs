@@ -191,6 +191,7 @@ pub(crate) async fn create(cx: &StepContext<App>, id: &MachineId) -> Result<()> 
         NewMachine { id: id.clone(), name, region, plan, firewall, user_data, placement, root_key };
     let mut unanswered = vec![];
     while wait_for_creation_result(cx, &*provider, id).await?.remote_id.is_none() {
+        // After `MAX_REQUESTS` orders without an answer, give up with the last error.
         if let Some(Error { code, message, .. }) = unanswered.get(MAX_REQUESTS - 1).cloned() {
             return Err(Error::failed(code, message));
         }

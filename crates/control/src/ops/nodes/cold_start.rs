@@ -251,7 +251,7 @@ pub async fn leave_early(cx: &StepContext<App>, cluster: &ClusterId, node: &Node
 /// Whether any node serves. Nodes that are still starting are given some time. Fails if none serves
 /// and a node does not answer, as that one may be serving.
 async fn is_served(cx: &StepContext<App>, topology: &Topology) -> Result<bool> {
-    // After that, the cluster is bootstrapped again.
+    // If no node serves within this time, the cluster is bootstrapped again.
     let discovery_timeout = cx.app.options.node_start_timeout / 3;
     let since = Instant::now();
     loop {

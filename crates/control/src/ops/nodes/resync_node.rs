@@ -315,7 +315,9 @@ async fn stop(cx: &StepContext<App>, state: &mut State) -> Result<()> {
 async fn put_aside(cx: &StepContext<App>, state: &State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     let plan = topology.plan_of(&state.node)?;
+    // If the node's directory is gone, this creates an empty one.
     call_agent(cx, ReclaimNode { plan: plan.clone() }).await?;
+    // With an empty label, no other data takes the place of the old.
     call_agent(cx, SwapData { plan, label: String::new(), aside: label("old", &cx.operation) })
         .await
         .map(drop)

@@ -68,7 +68,7 @@ pub(super) async fn compare(
             tracing::debug!("{} wrote no checkpoint before the comparison: {e}", primary.name);
         }
     }
-    // The primary comes last, so that few of its files change before the stop.
+    // The primary comes last, so that few of its files change before the cluster is stopped.
     let replicas = if support.restores_replicas { topology.replicas().collect() } else { vec![] };
     for replica in replicas {
         match compare_node(cx, state, topology, replica, &backup, has_safety_backup, is_muted).await

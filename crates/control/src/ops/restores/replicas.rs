@@ -123,7 +123,7 @@ impl Coverages {
 }
 
 /// Copies all data to every replica. A replica's old data is kept until the new copy is complete,
-/// and longer unless it is covered.
+/// and longer unless it is covered, which means that all of it exists elsewhere.
 pub(crate) async fn reseed(
     cx: &StepContext<App>,
     topology: &Topology,

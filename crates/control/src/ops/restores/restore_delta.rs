@@ -287,7 +287,8 @@ impl Operation for DeltaRestore {
     }
 }
 
-/// Does both at once, as the reading waits for the processors, and the comparison for the disk.
+/// Reads the backups and compares the nodes' files at the same time, because the reading is limited
+/// by the processors, and the comparison by the disk.
 async fn read_and_compare(
     cx: &StepContext<App>,
     state: &mut in_place::State,
@@ -295,6 +296,7 @@ async fn read_and_compare(
     skips_safety_backup: bool,
 ) -> Result<()> {
     placement::place_hostless(&cx.app, topology, |_| true).await?;
+    // The reading changes the state, so the comparison gets a copy.
     let before = state.clone();
     let is_reading = AtomicBool::new(true);
     let reading = async {

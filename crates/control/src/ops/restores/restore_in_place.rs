@@ -89,8 +89,8 @@ pub struct State {
     /// Whether a copy of another cluster gets newer data. What it replaces is not kept.
     #[serde(default)]
     pub refresh: bool,
-    /// The masking revision of the Mainstay version that began the restore. If a later version
-    /// finishes the restore, the data was still masked by that one.
+    /// The masking revision of the Mainstay version that began the restore. It is kept because a
+    /// later version may finish the restore of data that is already masked.
     #[serde(default)]
     pub masking_revision: u32,
     /// The other nodes, if the nodes vote or form shards. They keep their previous data too.

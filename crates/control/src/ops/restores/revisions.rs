@@ -1,6 +1,7 @@
-//! Raises the revision of a running cluster whose data clients have not seen last: after a
-//! migration, or the undo of a restore. A client that watches from its old revision would otherwise
-//! miss changes without an error.
+//! Raises the revision of a running cluster after a migration, or after the undo of a restore.
+//!
+//! The *revision* is etcd's counter of changes. Clients have last seen other data, whose revision
+//! may be higher. A client that watches from that revision would miss changes without an error.
 //!
 //! The revision can only be set in a copy of the data. The primary starts from that copy, and the
 //! other nodes join it. Clients must be kept out from [`stage`] until after [`switch`].

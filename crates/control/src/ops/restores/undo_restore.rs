@@ -51,6 +51,7 @@ pub struct State {
     /// Database users that come with the data, and that the cluster did not have.
     #[serde(default)]
     pub returning: Vec<DbUser>,
+    /// For each replica, whether the primary had all of its writes when the nodes were stopped.
     #[serde(default)]
     pub coverages: Coverages,
     /// Whether the revision of the previous data is raised above that of the restored data.

@@ -43,7 +43,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 /// The error names at most this many losses.
 const MAX_NAMED_LOSSES: usize = 50;
-/// This is more than the number of copy operations that are active at one time.
+/// The page size for listing active copy operations. It is large enough for all of them.
 const MAX_ACTIVE_COPIES: usize = 1000;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -122,7 +122,7 @@ async fn recheck(cx: &StepContext<App>, row: &StorageRow) -> Result<()> {
 
 /// Removes the `as_of` time from the storage and from its other editions in the same place, so that
 /// they show the bucket as it is now. Their last health check is cleared, so that the next one is
-/// due at once.
+/// due at once. Each change of a storage's key begins a new *edition*.
 async fn reopen(tx: &mut Tx, state: &State) -> Result<()> {
     let row = store::storages::get(tx, &state.storage).await?;
     let place = serde_json::to_value(location::location_of(&row)?.with_as_of(None)?)

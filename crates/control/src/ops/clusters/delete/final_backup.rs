@@ -106,8 +106,9 @@ pub async fn check(app: &App, cluster: &ClusterId) -> Result<()> {
     require_readable_primary(app, &topology)
 }
 
-/// Backs up into all usual storages. If one of them fails, nothing is deleted, unless it is an
-/// off-site storage of the cluster's list.
+/// Backs up into all usual storages. If one of them fails, the cluster is not deleted. The
+/// cluster's off-site storages are the exception: a failed copy there is retried, and the deletion
+/// goes on.
 async fn back_up(cx: &StepContext<App>, cluster: &ClusterId, is_cold: bool) -> Result<BackupId> {
     let days = cx.app.options.final_backup_days;
     let description = "final backup before the cluster was deleted".to_string();

@@ -1,5 +1,5 @@
-//! Makes the logins that came with a migration database users, which keep their own grants. Until
-//! then they cannot log in, so a crash between these steps opens nothing.
+//! Turns the logins that a migration has copied into database users, which keep their own grants.
+//! Until then they cannot log in, so a crash between these steps opens nothing.
 
 use super::state::State;
 use crate::{

@@ -300,8 +300,8 @@ async fn lower_replica_limits(
     if let Some(position) = position {
         for replica in topology.replicas() {
             let plan = topology.plan(replica)?;
-            // As a read, not as a change: the restarts above have a newer generation than this
-            // operation, so the agent would refuse a change.
+            // This is sent as a read, without `call_agent`. The restarts above have a newer
+            // generation than this operation, so the agent would refuse it as a change.
             cx.app
                 .agent
                 .call(&WaitForPosition { plan, position: position.clone(), timeout_ms: REPLAY_MS })

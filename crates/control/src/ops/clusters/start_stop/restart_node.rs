@@ -74,6 +74,7 @@ impl Operation for RestartNode {
                 cold_start::may_stop(cx, &state.cluster, &state.node, StopReason::Restart).await?;
                 // If the user cannot be created, the restart ends before the node is stopped.
                 take_own_user(cx, state).await?;
+                // Clients go to the other nodes, or wait if this is the only primary.
                 node_steps::lead_past(cx, &state.cluster, &state.node).await
             }
             Effect::Stop => call_agent(cx, StopNode { node: state.node.clone() }).await.map(drop),

@@ -1,8 +1,8 @@
 //! Gets the last writes of a cluster that is being stopped into its storages: as WAL if that is
 //! enough, otherwise as a backup.
 //!
-//! A stop stays quick, so it leaves out a backup that would take long. The user is told, and a stop
-//! of the stopped cluster makes that backup, however long it takes.
+//! A stop stays quick, so it leaves out a backup that would take long. The user is told. Stopping
+//! the cluster a second time makes that backup, however long it takes.
 
 use crate::{
     App,

@@ -62,6 +62,7 @@ pub struct State {
     pub broken: Vec<String>,
     /// The first backup of the new version.
     pub backup: Option<BackupId>,
+    /// For each replica, whether the primary had all of its writes when the nodes were stopped.
     #[serde(default)]
     pub coverages: Coverages,
     /// Whether the user accepts the loss of volatile data.
