@@ -27,7 +27,7 @@ use std::{pin::Pin, sync::Arc, time::Duration};
 /// The path of the API on the server.
 pub const BASE: &str = "/api/v1";
 
-/// A server of 0.4.0 takes a request without this header for one of the command line of 0.2.0.
+/// Without this header, a server of 0.4.0 assumes that the client is the command line of 0.2.0.
 const USER_AGENT: &str = concat!("Mainstay/", env!("CARGO_PKG_VERSION"));
 
 /// The header that carries a warning with a successful response.

@@ -552,8 +552,8 @@ pub(crate) fn call_agent_on<'a, V: Verb>(
     PendingReply::new(perform_in_step(cx, Some(cx.app.agent.on(host)), Box::new(verb), None))
 }
 
-/// Like `call_agent`, for a call beside other work of the step. A step shows one progress at a time,
-/// so this call reports none while `is_muted` is set.
+/// Like `call_agent`, for a call that runs at the same time as other work of the step. A step shows
+/// one progress at a time, so this call reports none while `is_muted` is set.
 pub(crate) fn call_agent_beside<'a, V: Verb>(
     cx: &'a StepContext<App>,
     verb: V,

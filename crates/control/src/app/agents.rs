@@ -30,7 +30,8 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-/// How long a repository ticket is valid: longer than any backup or restore takes.
+/// How long a [`RepositoryTicket`] is valid: longer than any backup or restore takes. Other hosts
+/// get such a ticket instead of a storage's credentials and keys.
 const TICKET_DAYS: i64 = 7;
 
 /// Connects to other hosts, and signs certificates with the installation's CA.

@@ -1,4 +1,6 @@
 //! Ends a dry run before any call that changes something at a provider or on a machine.
+//!
+//! Such a call first awaits `before_effect`, which never returns in a dry run.
 
 use async_trait::async_trait;
 use mainstay_drivers::{

@@ -62,8 +62,8 @@ impl App {
         store::backups::of_cluster(&mut *self.store.read().await?, cluster).await
     }
 
-    /// The cluster's newest good backup. One whose data was replaced counts only if there is no
-    /// other.
+    /// The cluster's newest good backup. A backup of data that has since been replaced, as by a
+    /// restore, counts only if there is no other.
     pub async fn last_good_backup(&self, cluster: &ClusterId) -> Result<Option<Backup>> {
         let conn = &mut *self.store.read().await?;
         let lineage = store::lineages::get(conn, cluster).await?.lineage;

@@ -100,7 +100,8 @@ impl WriteQueue {
         self.changed.notify_waiters();
     }
 
-    /// From now on, an operation begins to write only when no other does.
+    /// From now on, an operation begins to write only when no other does. This saves memory in a
+    /// disaster recovery, where many restored clusters are backed up.
     pub(crate) fn admit_one_at_a_time(&self) {
         self.state().is_serial = true;
     }
