@@ -197,8 +197,9 @@ pub(super) async fn make_read_only(node: &Node, session: &mut Session) -> Result
     refusing.await
 }
 
-/// Kills the readers of a replica that is being promoted, if it has applied nothing since `progress`
-/// for [`LOCK_TIMEOUT`]. Their locks could keep the cluster without a primary.
+/// Kills the client sessions of a replica that is being promoted, if it has applied nothing for
+/// [`LOCK_TIMEOUT`]. Their locks could keep the cluster without a primary. `progress` is the time
+/// when it last applied a change, and is reset by a kill.
 pub(super) async fn kill_readers_if_stalled(
     session: &mut Session,
     progress: &mut Instant,

@@ -215,8 +215,8 @@ fn is_partial(data: &Path, saved: Option<&SavedState>) -> bool {
 }
 
 /// Returns the position by which the node that bootstraps the cluster is chosen. That is `known`,
-/// lowered by one byte if the saved state shows an interruption that may have left the data
-/// incomplete. Another node with equal data then wins, and this one gets a state transfer.
+/// lowered by less than one transaction if the saved state shows an interruption that may have left
+/// the data incomplete. Another node with equal data then wins, and this one gets a state transfer.
 fn bootstrap_position(saved: Option<&SavedState>, known: &SavedState) -> Option<WalPosition> {
     let position = known.position()?;
     let penalty = u64::from(saved.is_some_and(|state| state.uuid == NIL_UUID));

@@ -1,5 +1,6 @@
-//! The privileges of database users. As for the cluster's user, a harmless privilege on each system
-//! database prevents a grant on all databases (`%`) from applying there.
+//! The privileges of database users. The server applies only the most specific grant that matches a
+//! database. So each user gets a harmless privilege on each system database, which keeps a grant on
+//! all databases (`%`) from applying there.
 
 use crate::{
     connect::{Session, admin_session, ident, literal},
@@ -180,8 +181,8 @@ async fn has_excess_privileges(session: &mut Session, user: &DbUser) -> Result<b
             ),
         )
         .await?;
-    // An account without the harmless privileges has never had an access level. No level has grants
-    // on single objects, or global ones besides those for the log.
+    // Each term counts a sign that Mainstay has not set these privileges: the harmless privileges
+    // are missing, or there are grants on tables or routines, `GRANT OPTION` or `PROCESS`.
     let foreign_grants = format!(
         "SELECT (SELECT COUNT(*) = 0 FROM mysql.db {user_filter} AND Db = 'performance_schema' AND Lock_tables_priv = 'Y')
              + (SELECT COUNT(*) FROM mysql.tables_priv {user_filter})

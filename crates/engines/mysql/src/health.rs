@@ -1,4 +1,5 @@
-//! The limit of connections, and the checks that run beside the probe, for MariaDB and MySQL.
+//! Health checks for MariaDB and MySQL: used connections, damaged data, long and prepared
+//! transactions, and counters that near their maximum.
 
 use crate::{
     MariaDb, MySql,

@@ -55,13 +55,14 @@ impl LogFormat for MariaDb {
     fn redact_queries(&self, text: &str) -> String {
         let line = text.lines().next().unwrap_or_default();
         if line.starts_with(SLOW_ENTRY_START) {
-            // Without figures, the line belongs to a value of the statement before it.
+            // Without timings, this is no entry: the line is part of a value in an earlier
+            // statement.
             return match text.lines().take(3).find(|line| line.starts_with("# Query_time: ")) {
                 Some(figures) => format!("{line}\n{figures}\n{REDACTED}"),
                 None => REDACTED.into(),
             };
         }
-        // So does a line without a time and a level.
+        // A line without a time and a level is part of such a value too.
         if parse_time(line).is_none() || !line.contains(" [") {
             return REDACTED.into();
         }

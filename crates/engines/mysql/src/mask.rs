@@ -1,5 +1,6 @@
-//! Removes what a masking script does not reach, but would expose original data: other databases,
-//! prepared transactions, binary logs, statistics, and old versions of rows.
+//! A masking script replaces sensitive values in a copy of a cluster. This removes the original
+//! data that such a script does not reach: other databases, prepared transactions, binary logs,
+//! statistics, and old versions of rows.
 
 use crate::{
     connect::{self, Session, ident},

@@ -35,7 +35,8 @@ impl ScriptRunner for MariaDb {
         run_script(node, &Masking::new(script)).await.map(drop)
     }
 
-    /// The script can read all databases, so those that it does not mask are deleted after it.
+    /// Runs a script that replaces sensitive values. Databases in which it has not worked still
+    /// have their original data, so they are deleted afterwards, except for `keep_databases`.
     async fn mask(&self, node: &Node, masking: &Masking) -> Result<MaskReport> {
         mask::before_script(node).await?;
         let (changes, masked) = run_script(node, masking).await?;

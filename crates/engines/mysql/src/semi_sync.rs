@@ -46,7 +46,8 @@ async fn write_empty_transaction(node: &Node) -> Result<()> {
     const STATEMENTS: &str = "SET SESSION lock_wait_timeout = 0;
         IF @@read_only THEN SIGNAL SQLSTATE '45000'; END IF; FLUSH USER_RESOURCES";
     let write = async { admin_session(node).await?.run("writing to its log", STATEMENTS).await };
-    // If no acknowledgement comes, the replica is cut off, and the mode decides about the writes.
+    // A timeout is no error. The replica is then cut off, and the cluster's replication mode
+    // decides whether the writes keep waiting.
     timeout(EMPTY_WRITE_TIMEOUT, write).await.unwrap_or(Ok(()))
 }
 
@@ -132,6 +133,8 @@ impl ReplicationMonitor for Monitor {
         Ok(Some(AckState { waits, acknowledgers, has_other_readers }))
     }
 
+    /// Releases the waiting writes if a replica has `received` all of them. A replica does not
+    /// acknowledge what it had before it connected, so they would otherwise keep waiting.
     async fn release_writes(&self, received: u64) -> Result<()> {
         const ACTION: &str = "ending writes that a replica has";
         let mut session = self.session.lock().await;

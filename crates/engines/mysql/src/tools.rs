@@ -135,6 +135,7 @@ pub(super) async fn run_offline(node: &Node, data: &Path, statements: &[&str]) -
 /// instead of working in parallel.
 pub(super) fn large_pipe() -> io::Result<(PipeReader, PipeWriter)> {
     let (reader, writer) = io::pipe()?;
+    // If the kernel refuses, the pipe is only slower.
     let _ = rustix::pipe::fcntl_setpipe_size(&writer, 1 << 20);
     Ok((reader, writer))
 }

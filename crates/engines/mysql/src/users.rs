@@ -46,6 +46,7 @@ impl UserManager for MariaDb {
         }
         // MySQL allows 32 characters in a user's name.
         validate_name(name, 32)?;
+        // An imported user exists already, with the grants of its source.
         if user.keeps_grants {
             return Ok(());
         }

@@ -40,7 +40,8 @@ impl WriteBarrier for MariaDb {
             return Err(Error::conflict(ErrorCode::NotAPrimary, message));
         }
         let mut session = admin_session(node).await?;
-        // The server's `wait_timeout` starts later, so the lock lasts at least until then.
+        // The server's `wait_timeout` starts after this line, so the lock lasts at least to
+        // `until`.
         let until = Instant::now() + at_most;
         let limits = format!(
             "SET SESSION wait_timeout = {}, lock_wait_timeout = {LOCK_TIMEOUT_SECONDS}",

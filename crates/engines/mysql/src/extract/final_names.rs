@@ -35,9 +35,8 @@ const MAX_NAME_CHARS: usize = 64;
 /// The comment of a list whose database was created for the copy.
 const CREATED_COMMENT: &str = "database created for this copy";
 
-/// Checks that the copy can get its final name, and returns the estimated number of rows. Which
-/// table is meant is certain only once the backup runs, so this relies on the tables that its
-/// metadata lists.
+/// Checks that the copy can get its final name, and returns the estimated number of rows. No
+/// instance of the backup runs yet, so the table is looked up in the backup's metadata.
 pub(super) async fn check(
     target: &Node,
     metadata: &BackupMetadata,

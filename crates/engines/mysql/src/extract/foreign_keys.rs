@@ -59,7 +59,8 @@ pub(super) async fn rename_foreign_keys(
     session.run_all(ACTION, &["SET SESSION foreign_key_checks = 0".to_string(), alter]).await
 }
 
-/// `RESTRICT` is the default of MariaDB, which would store it as `NO ACTION` if it were named here.
+/// Returns the `ON UPDATE` or `ON DELETE` clause. `RESTRICT` is in a comment that only MySQL runs:
+/// it is MariaDB's default, and MariaDB would store it as `NO ACTION` if it were named here.
 fn rule_clause(event: &str, rule: &str) -> String {
     match rule {
         "RESTRICT" => format!("/*!80000 ON {event} RESTRICT */"),

@@ -1,7 +1,8 @@
 //! Reads the sequences, routines, views and events that come with a whole database.
 //!
-//! These cannot have staging names, because other objects name them. So a table of the copy records
-//! how to drop each one before it is created, and finally that all were tried.
+//! These cannot have staging names, because other objects name them. So a [`Record`] table gets
+//! the `DROP` statement of each one before it is created, which lets a failed copy be undone. A last
+//! row shows that all objects were tried.
 
 use super::{ACTION, definition::unquoted_offsets, qualified_name, rows::backup_read_error};
 use crate::connect::{
@@ -21,7 +22,7 @@ const LISTINGS: [&str; 4] = [
     "SELECT 'EVENT', EVENT_NAME FROM information_schema.EVENTS WHERE EVENT_SCHEMA =",
 ];
 
-/// The last statement of a complete record.
+/// The last statement of a complete record. It does nothing, so it can run with the `DROP`s.
 const END_OF_RECORD: &str = "DO 0";
 
 pub(super) struct Object {

@@ -26,7 +26,8 @@ pub(crate) struct NumberedColumn {
     highest: Option<i128>,
 }
 
-/// Advances each sequence that is behind its columns, and returns notes.
+/// Advances each sequence that is behind its columns, and returns notes. With `is_cutover`, clients
+/// are waiting, so the queries have a time limit; a sequence that exceeds it is noted as unchecked.
 pub(crate) async fn advance(
     node: &Node,
     session: &mut Session,

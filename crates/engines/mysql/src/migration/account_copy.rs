@@ -1,5 +1,8 @@
 //! Creates the accounts of an [`AccountPlan`] with their rights, and compares them afterwards. All
 //! statements are Mainstay's own: only names come from the source.
+//!
+//! A trial loads the definitions into a scratch server before the migration, and reports each
+//! refused statement as an obstacle.
 
 use super::{
     account_plan::{AccountPlan, ExistingAccounts, PlannedAccount},
@@ -33,6 +36,7 @@ pub(super) async fn existing_accounts(node: &Node) -> Result<ExistingAccounts> {
     let mut existing = ExistingAccounts::default();
     for name in account_names(&mut admin).await? {
         match entries.iter().find(|entry| entry.account().as_ref() == Some(&name)) {
+            // The ledger lists what migrations have created. Pending entries are the current one's.
             Some(entry) if entry.is_pending => {}
             Some(_) => _ = existing.migrated.insert(name),
             None => _ = existing.own.insert(name.user),

@@ -134,6 +134,7 @@ impl AccountPlan {
             let is_definer = definitions.iter().any(|definition| definition.definer == *name);
             !is_system_account(name) && (is_definer || source.has_rights(name, &self.databases))
         };
+        // An account whose name the cluster already uses is `taken`, and does not come along.
         let (taken, moved): (Vec<_>, Vec<_>) = source
             .all
             .iter()
@@ -141,6 +142,8 @@ impl AccountPlan {
             .partition(|(name, _)| existing.own.contains(&name.user));
         let names: BTreeSet<AccountName> =
             moved.iter().map(|(name, _)| name.in_cluster()).collect();
+        // Accounts that differ only in their host become one. `merged` has those with unequal
+        // rights.
         let mut merged: Vec<&AccountName> = vec![];
         for name in &names {
             let same_name = moved.iter().filter(|(other, _)| other.in_cluster() == *name);
@@ -263,7 +266,8 @@ impl AccountPlan {
         }
     }
 
-    /// Keeps each definer that comes along, and names the objects that gain rights otherwise.
+    /// Keeps each definer whose account is migrated. The other objects go to the cluster's user,
+    /// with a warning for those that then run with more rights.
     fn add_definers(&mut self, node: &Node, source: &Accounts, definitions: &[Definition]) {
         let mut widened: BTreeMap<&AccountName, Vec<&StoredObject>> = BTreeMap::new();
         for Definition { object, definer, runs_as_definer } in definitions {

@@ -1,4 +1,7 @@
 //! Reads the errors of the engine's client, and says what to do about each.
+//!
+//! A trial loads the definitions into a scratch server before the migration, and reports each
+//! refused statement as an obstacle.
 
 use mainstay_drivers::engine::Node;
 use mainstay_engine_support::migrating::sanitize_server_message;
@@ -129,7 +132,7 @@ pub(super) fn with_advice(error: Error, origin: Origin) -> Error {
     }
 }
 
-/// A refusal in a trial.
+/// A statement that the server refused in a trial, with what the filter knows about it.
 pub(super) struct Obstacle {
     /// What the statement defines, such as "table orders".
     pub object: Option<String>,

@@ -45,7 +45,7 @@ pub(super) async fn check(
     Ok(preflight)
 }
 
-/// Checks that the cluster is empty, or the further database that the data goes into.
+/// Checks that the target is empty: the whole cluster, or the one database that `--into` names.
 async fn check_target(node: &Node, source: Option<&SourceDatabase>) -> Result<MigrationCheck> {
     const NAME: &str = "target";
     let is_target = target::condition(node);

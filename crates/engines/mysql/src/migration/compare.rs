@@ -42,8 +42,9 @@ const MAX_NAMED_TABLES: usize = 5;
 
 type Tables = BTreeMap<String, Table>;
 
-/// Opens a session in the cluster with the same settings as at the source. It is the cluster's
-/// user's, because that user could replace a listed table with a view.
+/// Opens a session in the cluster with the same settings as at the source. It logs in as the
+/// cluster's user, who could replace a listed table with a view that runs code with the reader's
+/// rights.
 pub(super) async fn open_cluster_reader(node: &Node) -> Result<Session> {
     let mut session = cluster_session(node).await?;
     // Counters are raised with `ALTER TABLE`.

@@ -121,7 +121,8 @@ async fn try_copy(
     Ok(Some((definitions.notes, position)))
 }
 
-/// Copies everything except the rows, into the cluster or into the scratch server of a trial.
+/// Copies everything except the rows, into the cluster or into the scratch server of a trial. A
+/// trial tests before the migration whether the cluster accepts the definitions.
 pub(super) struct DefinitionCopy<'a> {
     target: Target<'a>,
     source: &'a SourceDatabase,
@@ -129,7 +130,7 @@ pub(super) struct DefinitionCopy<'a> {
     notes: Vec<String>,
     /// What the server refused in a trial.
     pub obstacles: Vec<MigrationCheck>,
-    /// What a trial announces beforehand.
+    /// A trial's warnings about the accounts and definers that the migration would lose.
     pub warnings: Vec<MigrationCheck>,
 }
 

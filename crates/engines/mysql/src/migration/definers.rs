@@ -52,7 +52,7 @@ pub(super) async fn wanted(
 }
 
 /// Creates the objects with a wrong definer again. This must precede the grants, because a routine
-/// loses those when it is dropped. Returns the obstacles of a trial.
+/// loses those when it is dropped. On a scratch server, returns the statements that were refused.
 pub(super) async fn assign(
     target: Target<'_>,
     plan: &AccountPlan,
@@ -92,7 +92,7 @@ pub(super) async fn assign(
             pipe::feed_client(node, &logins[definer], Cursor::new(script), filter, &progress).await;
         let filter = loaded
             .map_err(|e| with_advice(e, origin).context(format!("as the definer {definer}")))?;
-        // The lines of this script mean nothing to the user, as with a source.
+        // `Origin::Source` omits the line numbers, which mean nothing to the user for this script.
         obstacles.extend(
             filter.obstacles.iter().map(|found| found.to_check(target.cluster, Origin::Source)),
         );
@@ -119,6 +119,7 @@ async fn recreation(node: &Node, reader: &mut Session, object: &StoredObject) ->
     let shown = reader.try_rows(&format!("SHOW CREATE {kind} {database}.{name}")).await;
     let shown = shown.map_err(|e| sql_error(&node.plan.name, ACTION, &e))?;
     reader.run(ACTION, "SET SESSION character_set_results = utf8mb4").await?;
+    // The column of `SHOW CREATE` that has the statement.
     let column = match kind.as_str() {
         "VIEW" => 1,
         "EVENT" => 3,
@@ -179,6 +180,7 @@ async fn admit(
     LoginFile::for_user(node, &definer.user, &password, None).await
 }
 
+/// Takes back what [`admit`] has granted.
 async fn dismiss(
     node: &Node,
     admin: &mut Session,

@@ -85,7 +85,8 @@ impl Migrator for MariaDb {
     }
 
     /// Compares both sides, and fails if the source was written to since `expected_mark` was read.
-    /// That error comes before any difference, because it explains the difference.
+    /// That error comes before any difference, because it explains the difference. `quickly` is set
+    /// in a cutover, where applications wait and all rows have just been compared.
     async fn compare(
         &self,
         node: &Node,
@@ -141,7 +142,8 @@ impl AllowSourceWrites for MariaDb {
         source: &SourceDatabase,
         before: Option<&str>,
     ) -> Result<()> {
-        // A source that was read-only before the migration stays so.
+        // `before` is the state that the preflight check found. A source that was read-only stays
+        // so.
         if before == Some(WAS_READ_ONLY) {
             return Ok(());
         }

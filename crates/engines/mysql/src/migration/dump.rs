@@ -5,7 +5,8 @@
 //! This is not a security boundary: the client runs with that account's privileges, whatever passes
 //! this filter.
 //!
-//! A `kind` is the index of the token that says what a statement defines, such as `TABLE`.
+//! A `kind` is the index of the token that says what a statement defines, such as `TABLE`. A trial
+//! is a load without rows into a scratch server, to find the statements that would be refused.
 
 mod account_statements;
 mod databases;

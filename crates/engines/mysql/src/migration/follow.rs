@@ -74,8 +74,9 @@ impl LiveMigration for MariaDb {
         verify::verify(node, source).await
     }
 
-    /// Stops writes at the source, and applies the rest of its log. Returns the source's mark and
-    /// `verified` as two lines, which `Migrator::compare` splits again.
+    /// Stops writes at the source, and applies the rest of its log. Returns two lines, which
+    /// `Migrator::compare` splits again: a value that changes with each write at the source, and
+    /// `verified`, which holds the start of the last full comparison.
     async fn cut_over(
         &self,
         node: &Node,

@@ -53,7 +53,7 @@ const OLD_FOREIGN_KEY_WARNING: &str = "Warning (Code 6124)";
 pub(super) struct Loaded {
     /// One sentence for each thing that was left out or changed.
     pub notes: Vec<String>,
-    /// The warnings about accounts, and the obstacles of a trial.
+    /// The warnings about accounts, and the statements that a scratch server refused in a trial.
     pub checks: Vec<MigrationCheck>,
 }
 
@@ -120,8 +120,8 @@ pub(super) async fn load(target: Target<'_>, dump: &Path, progress: &Progress) -
     Ok(Loaded { notes, checks })
 }
 
-/// Returns the option file of the account that loads a dump. For a further database that is an
-/// account which can change nothing else, and otherwise the cluster's user.
+/// Returns the option file of the account that loads a dump. With `--into`, it creates an account
+/// that can change only that database. Otherwise the account is the cluster's user.
 async fn loader_login(node: &Node) -> Result<LoginFile> {
     let Some(database) = &node.migration.database else {
         return login::cluster_user_login(node).await;
@@ -268,8 +268,8 @@ async fn require_only_innodb(node: &Node, session: &mut Session) -> Result<()> {
         .with_hint("give that table ENGINE=InnoDB in the dump, or make a view of a MERGE table"))
 }
 
-/// Counts the tables and rows. It runs as the cluster's user, because that user could replace a
-/// listed table with a view.
+/// Counts the tables and rows. It logs in as the cluster's user, who could replace a listed table
+/// with a view that runs code with the reader's rights.
 pub(super) async fn count_data(node: &Node) -> Result<MigratedData> {
     let mut session = cluster_session(node).await?;
     let is_target = target::condition(node);

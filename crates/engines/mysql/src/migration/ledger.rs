@@ -51,7 +51,8 @@ impl Entry {
     }
 }
 
-/// Returns the value that tells the migrations into a cluster apart, as a literal.
+/// Returns the key of this migration's rows as a literal: the database that `--into` names, or an
+/// empty string for a migration into the whole cluster.
 fn target(node: &Node) -> String {
     literal(node.migration.database.as_deref().unwrap_or_default())
 }
@@ -64,7 +65,8 @@ pub(super) async fn read(node: &Node, admin: &mut Session) -> Result<Vec<Entry>>
         format!("SELECT kind, name, target = {}, is_pending FROM mysql.{TABLE}", target(node));
     let entry = |[kind, name, is_for_target, is_pending]: [String; 4]| {
         let kind = Kind::ALL.into_iter().find(|known| known.as_str() == kind)?;
-        // The user has since got an access level, or has been deleted and created again.
+        // The account is no longer the imported one: Mainstay has since given it an access level,
+        // or it was deleted and created again.
         let is_replaced =
             node.plan.accounts.find(&name).is_some_and(|found| !found.user.keeps_grants);
         if is_replaced && kind != Kind::Database {

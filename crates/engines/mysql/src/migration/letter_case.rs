@@ -22,8 +22,8 @@ pub(super) fn spelled_like<T, U>(
     entries.into_iter().map(|(name, entry)| (spell(name), entry)).collect()
 }
 
-/// Returns a copy of the catalog without what only its printing changes. With `ignores_case`, the
-/// names of tables are in lower case.
+/// Returns a copy of the catalog that is the same however a server prints its definitions. With
+/// `ignores_case`, the names of tables are in lower case.
 pub(super) fn comparable(catalog: &Catalog, ignores_case: bool) -> Catalog {
     let fold = |text: &String, has_table: bool| {
         if ignores_case && has_table { text.to_lowercase() } else { text.clone() }

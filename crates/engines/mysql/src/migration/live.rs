@@ -40,8 +40,8 @@ const FIRST_EVENT_OFFSET: u64 = 4;
 /// have been applied.
 const BEFORE_DDL_ROW: u8 = 2;
 
-/// Opens an administrator session that holds the migration's lock. It also kills any client that a
-/// crash has left applying changes.
+/// Opens an administrator session that holds the migration's lock. It also drops the account that
+/// applies changes and kills its sessions, which a crash may have left behind.
 pub(super) async fn exclusive_session(node: &Node) -> Result<Session> {
     let mut session = admin_session(node).await?.with_long_timeout();
     let clients =

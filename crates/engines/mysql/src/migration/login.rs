@@ -12,9 +12,10 @@ use mainstay_engine_support::{arg, host_files, migrating::trusted_certificates};
 use mainstay_model::migration::SourceTls;
 use sqlx_mysql::MySqlSslMode;
 
-/// Returns the host to connect to. The tools verify the certificate against it, so with
-/// verification it must be the name and not the checked address. Wherever the name resolves by now,
-/// nothing is sent before a MySQL greeting, and no login before a valid certificate for the name.
+/// Returns the host to connect to. Normally that is the address which Mainstay has already resolved
+/// and checked. With TLS verification it must be the name, as the certificate is verified against
+/// it. That is safe even if the name now resolves elsewhere: nothing is sent before a MySQL
+/// greeting, and no login before a valid certificate for the name.
 fn host(source: &SourceDatabase) -> String {
     if source.tls == SourceTls::Verify { source.host.clone() } else { source.address.to_string() }
 }

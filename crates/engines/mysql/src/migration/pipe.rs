@@ -55,7 +55,8 @@ pub(super) trait Filter: Send + 'static {
         false
     }
 
-    /// Whether the client goes on after errors, which are passed to [`Filter::record_refusals`].
+    /// Whether this is a trial load into a scratch server. The client then goes on after errors,
+    /// which are passed to [`Filter::record_refusals`].
     fn is_trial(&self) -> bool {
         false
     }

@@ -73,7 +73,8 @@ pub(super) async fn setting_differences(
     Ok(differences(&source_values, &cluster_values).into_iter().map(warning).collect())
 }
 
-/// Returns the name, the source's value and the cluster's value of each such setting.
+/// Returns the name, the source's value and the cluster's value of each setting whose difference
+/// applications can notice.
 fn differences<'a>(
     source: &'a Settings,
     cluster: &'a Settings,
@@ -115,8 +116,7 @@ async fn read_settings(session: &mut Session, names: Vec<&str>) -> Result<Settin
     Ok(session.rows(ACTION, &query).await?.into_iter().filter_map(first_two_values).collect())
 }
 
-/// Gives the time zone, the isolation level and the collations a form that is the same in all
-/// versions.
+/// Gives the time zone and the isolation level a form that is the same in all versions.
 fn normalize(mut values: Settings) -> Settings {
     let system = values.remove("system_time_zone").unwrap_or_default();
     if let Some(zone) = values.get_mut("time_zone") {

@@ -1,5 +1,6 @@
-//! Prepares and clears what a migration fills: all databases of a new cluster, or one further
-//! database of a cluster that has data.
+//! Prepares and clears what a migration fills: all databases of a new cluster, or one *further
+//! database* (`--into`) of a cluster that has data. A *trial* loads only the definitions into a
+//! scratch server, to find the statements that the cluster would refuse.
 
 use super::{
     allow_large_statements,

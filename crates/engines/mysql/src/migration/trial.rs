@@ -107,9 +107,9 @@ fn failed_check(e: Error) -> Result<MigrationCheck> {
     Ok(MigrationCheck::stop(DEFINITIONS_CHECK, e.message, fix))
 }
 
-/// Gives the scratch server the cluster's settings. For a further database, it also gets the
-/// definitions of the cluster's other databases, which views may use, and the accounts that came with
-/// them.
+/// Gives the scratch server the cluster's settings. For a migration into one database (`--into`),
+/// it also gets the definitions of the cluster's other databases, which views may use, and the
+/// accounts that came with them.
 async fn imitate_cluster(target: Target<'_>) -> Result<()> {
     let Target { cluster, server: scratch } = target;
     let mut admin = admin_session(cluster).await?;

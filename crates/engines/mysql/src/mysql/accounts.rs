@@ -89,7 +89,8 @@ fn replication_and_user_statements(node: &Node) -> Vec<String> {
     let mut statements = account_statements(node, REPLICATION, "%", &accounts.replication).to_vec();
     statements.push(format!("GRANT {REPLICATION_PRIVILEGES} ON *.* TO {replication}@'%'"));
     statements.extend(account_statements(node, &accounts.user.user, "%", &accounts.user.password));
-    // The grants that keep the user out of the system databases come first, as in MariaDB.
+    // The server applies only the most specific grant on a database. So the grants on the system
+    // databases keep the later one on `%` from applying there.
     statements.push(format!("GRANT REFERENCES ON mysql.* TO {user}@'%'"));
     statements.push(format!("GRANT SELECT, EXECUTE, SHOW VIEW ON sys.* TO {user}@'%'"));
     statements.push(format!("GRANT SELECT ON performance_schema.* TO {user}@'%'"));

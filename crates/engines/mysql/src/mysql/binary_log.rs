@@ -91,6 +91,8 @@ pub(super) async fn apply(node: &Node, logs: &[PathBuf], stop: Option<u64>) -> R
     // The largest rows make the largest statements.
     let client_args =
         vec![login.argument(), "--binary-mode".into(), "--max-allowed-packet=1G".into()];
+    // The SQL of `mysqlbinlog` reaches the client through two filters: `create_select` splits
+    // `CREATE TABLE … SELECT`, and `ModeSwitch` works around a bug of multi-table deletes.
     let (filter_input, tool_output) = io::pipe()?;
     let (switch_input, filter_output) = io::pipe()?;
     let (client_input, switch_output) = io::pipe()?;

@@ -165,7 +165,9 @@ impl CloneJob<'_> {
         lock.copy_tables(&self.server, self.destination).await
     }
 
-    /// Returns `None` unless a clone has ended whose consistency point is under the lock.
+    /// Clones the server, and takes the lock shortly before the end. Returns the lock if the clone
+    /// fixed its consistency point under it. With `None`, the caller must clone under a lock from
+    /// the start: the lock came too late, the data is small, or the server reports no progress.
     async fn clone_with_late_lock(&self, session: &mut Session) -> Result<Option<TableLock>> {
         let reports_stage = session.scalar(ACTION, "SELECT @@performance_schema").await? == "1";
         if !reports_stage || self.innodb_bytes <= LOCKED_BYTES {

@@ -113,7 +113,8 @@ fn served_lines(node: &Node) -> Vec<ConfigLine> {
         ("bind_address", node.plan.address.to_string()),
         ("port", node.plan.port.to_string()),
         ("plugin_load_add", CLONE_PLUGIN.into()),
-        // The ID is the same at each start, and differs between the nodes of a cluster.
+        // The ID is the same at each start, and differs between the nodes of a cluster. It is never
+        // 0, which disables replication, or the default 1.
         ("server_id", crc32c::crc32c(node.plan.id.as_str().as_bytes()).max(2).to_string()),
         ("init_file", arg(&role_file(&node.paths.data))),
         ("read_only", "ON".into()),
@@ -121,10 +122,10 @@ fn served_lines(node: &Node) -> Vec<ConfigLine> {
         ("relay_log", "relay".into()),
         // After a crash, the relay log is discarded and fetched again.
         ("relay_log_recovery", "ON".into()),
-        // Owners may have triggers and functions.
+        // With a binary log, only administrators could otherwise create triggers and functions.
         ("log_bin_trust_function_creators", "ON".into()),
         ("max_binlog_size", "268435456".into()),
-        // A replica that is away for longer is seeded anew.
+        // This is three days. A replica that is away for longer needs a new copy of the data.
         ("binlog_expire_logs_seconds", "259200".into()),
         ("replica_net_timeout", "10".into()),
         // The primary lists its replicas by these values.

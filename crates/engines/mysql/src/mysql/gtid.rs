@@ -55,8 +55,8 @@ fn interval_length(text: &str) -> Option<u64> {
     Some((last + 1).saturating_sub(first))
 }
 
-/// The first part of a history, which a promotion keeps. As for all engines, the second part
-/// changes.
+/// The part of a history before its `/`. In every engine, a promotion keeps that part and changes
+/// the one after it.
 const HISTORY_PREFIX: &str = "gtid";
 
 /// Returns the position of a server that has this set, while `primary` accepts the writes.

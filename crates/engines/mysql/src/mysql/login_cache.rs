@@ -140,8 +140,8 @@ async fn log_in(node: &Node, user: &str, password: &Secret) -> Result<()> {
             let _ = connection.close().await;
             Ok(())
         }
-        // The server caches a password before it checks the user's limits, and it refuses a wrong
-        // one until the account changes.
+        // A retry would not help. After a refusal for the user's limits the password is cached
+        // already, and a wrong password stays wrong until the account changes.
         Err(e) if server_error(&e).is_some_and(|(code, _)| code != TOO_MANY_CONNECTIONS) => Ok(()),
         Err(e) => Err(failed(e)),
     }

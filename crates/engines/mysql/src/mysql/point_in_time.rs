@@ -243,7 +243,8 @@ async fn replay(node: &Node, goal: ReplayTarget) -> Result<Check> {
     defaults::apply_or_warn(node).await;
     // A group backup has its own binary logs, which come first.
     binary_log::replay(node).await?;
-    // Either log may bring an old password back.
+    // A replayed log may set an old password for the administrator, so its login is restored after
+    // each replay.
     session.run_all(ACTION, &admin_statements(node)).await?;
     // The data is discarded if the replay fails, so commits need not be durable.
     session.run(ACTION, "SET GLOBAL innodb_flush_log_at_trx_commit = 0").await?;

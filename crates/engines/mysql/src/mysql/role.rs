@@ -68,9 +68,9 @@ fn render<'a>(head: String, statements: impl Iterator<Item = &'a String>) -> Str
     statements.fold(head, |text, statement| text + statement + ";\n")
 }
 
-/// Leaves out the statement that allows writes, because the group does that for a member. A server
-/// that cannot join returns to its earlier `read_only` value. If that allowed writes, they would be
-/// on no other node.
+/// Leaves out the statement that allows writes, because group replication allows them once a member
+/// has joined. A server that cannot join returns to its earlier `read_only` value, and writes that
+/// it then accepted would be on no other node.
 fn member_statements(statements: &[String]) -> impl Iterator<Item = &String> {
     statements.iter().filter(|statement| *statement != ACCEPT_WRITES)
 }

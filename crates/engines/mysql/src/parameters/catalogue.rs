@@ -28,7 +28,7 @@ fn advanced_rows(vendor: Vendor, version: Option<&str>) -> Vec<Row> {
     Row::parse_table(if vendor == Vendor::MySql { MYSQL_TABLE } else { MARIADB_TABLE }, version)
 }
 
-/// Describes all that users can set.
+/// Describes all parameters that users can set in this version.
 pub(crate) fn all(vendor: Vendor, version: &str) -> Vec<Parameter> {
     let mut all = parameters::describe(common_rows(vendor));
     all.push(Parameter { creation_only: true, ..Parameter::from(lower_case::row()) });
@@ -71,7 +71,8 @@ pub(crate) fn config_lines(node: &Node) -> Vec<ConfigLine> {
     parameters::chosen_lines(rows(node), &charset::with_implied(&node.plan.settings))
 }
 
-/// Refuses values that the file would leave out, and those that contradict each other.
+/// Refuses invalid values, which the configuration file would silently lack, and values that
+/// contradict each other.
 pub(crate) fn validate(vendor: Vendor, settings: &BTreeMap<String, String>) -> Result<()> {
     let mut rows = common_rows(vendor);
     rows.extend(advanced_rows(vendor, None));

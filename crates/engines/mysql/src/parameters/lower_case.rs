@@ -23,8 +23,8 @@ fn value_in(settings: &BTreeMap<String, String>) -> &'static str {
     if settings.get(NAME).is_some_and(|value| value == "1") { "1" } else { "0" }
 }
 
-/// The file that exists in restored data with this value, if the node's plan has the other. That
-/// happens when rows are taken from the backup of another cluster.
+/// The path of an empty file which says that restored data needs `value`, although the node's
+/// settings have the other one. That happens when rows are taken from another cluster's backup.
 fn marker_file(node: &Node, value: &str) -> PathBuf {
     node.paths.data.join(format!("mainstay-lower-case-{value}"))
 }

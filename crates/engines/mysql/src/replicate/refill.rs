@@ -1,4 +1,6 @@
-//! Copies the rows of `MEMORY` tables from the primary to a replica that may lack them.
+//! Copies the rows of `MEMORY` tables from the primary to a replica, whose tables are empty after
+//! each start. Until it has the rows, the replica runs in `IDEMPOTENT` mode and skips the changes
+//! of rows that it lacks.
 //!
 //! The tables are locked on the primary until the replica has applied all earlier transactions and
 //! has the rows. Replication is never stopped, so an interrupted copy is simply repeated.
@@ -30,8 +32,8 @@ pub(crate) async fn refill_or_warn(node: &Node) {
     }
 }
 
-/// Updates a replica's mode, and gives it the rows of its primary if it may lack them. Does nothing
-/// on other nodes, and copies nothing while the replica lags.
+/// Updates a replica's `replica_exec_mode`, and gives it the rows of its primary if it may lack
+/// them. Does nothing on other nodes, and copies nothing while the replica lags.
 async fn refill(node: &Node) -> Result<()> {
     if role::is_replica(&node.paths.data) != Some(true) {
         return Ok(());
@@ -81,7 +83,7 @@ async fn copy_tables(
     for (database, table) in tables {
         match copyable_bytes(primary, database, table).await? {
             Some(size) if bytes + size <= MAX_BYTES => bytes += size,
-            // A replica that stays idempotent must not lock the other tables again and again.
+            // The copy could never be complete, so no table is locked for it.
             _ => return Ok(false),
         }
     }
@@ -98,7 +100,7 @@ async fn copy_tables(
     prepare_reading(replica).await?;
     let unlogged = "SET SESSION sql_log_bin = 0".into();
     replica.run_all(ACTION, &[unlogged, allow_large_tables(), lock("WRITE")]).await?;
-    // After a promotion, the rows are the clients' own.
+    // The node may have been promoted meanwhile. Its clients' rows must not be overwritten.
     if role::is_replica(&node.paths.data) != Some(true) {
         return Ok(false);
     }

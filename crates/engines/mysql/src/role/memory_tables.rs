@@ -47,7 +47,8 @@ pub(crate) fn lacking_rows(node: &Node) -> LackingRows {
             clear: "SET GLOBAL slave_exec_mode = 'STRICT'",
             is_clear: "@@GLOBAL.slave_exec_mode = 'STRICT'",
         },
-        // MySQL is also idempotent for joined deletes, so a statement without effect is the mark.
+        // MySQL is also made idempotent for `joined_deletes`, so its mode does not show that rows
+        // are lacking. That is recorded in `init_replica`, as a statement without effect.
         Vendor::MySql => LackingRows {
             set: "SET GLOBAL replica_exec_mode = 'IDEMPOTENT', GLOBAL init_replica = 'DO 0'",
             clear: "SET GLOBAL init_replica = ''",
@@ -56,7 +57,8 @@ pub(crate) fn lacking_rows(node: &Node) -> LackingRows {
     }
 }
 
-/// Gives a replica of MySQL the mode that its present tables need.
+/// Sets a MySQL replica's `replica_exec_mode`. It is `STRICT` only if the `MEMORY` tables have all
+/// rows and some table needs that mode: see `joined_deletes`.
 pub(crate) async fn update_mode(node: &Node, session: &mut Session) -> Result<()> {
     if dialect(node).vendor != Vendor::MySql {
         return Ok(());

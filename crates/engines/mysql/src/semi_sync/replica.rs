@@ -1,9 +1,10 @@
 //! Semi-synchronous replication of MariaDB and MySQL: the replica's side.
 //!
 //! A replica acknowledges what it has in its relay log, which a restart or a new primary discards.
-//! It may then lack writes that it has acknowledged, until it has *caught up* with a running primary.
-//! Neither that mark nor the switch for acknowledgements is saved. With the switch in its
-//! configuration, MariaDB 10.11 would also truncate its binary log after a crash (MDEV-33465).
+//! It may then lack writes that it has acknowledged, until it has *caught up* with a running
+//! primary. It sends acknowledgements only while it has caught up and the agent *grants* that.
+//! Neither state survives a restart. With acknowledgements turned on in its configuration, MariaDB
+//! 10.11 would also truncate its binary log after a crash (MDEV-33465).
 
 use super::{
     positions::{read_log_end, read_received, unknown_position},
@@ -26,8 +27,9 @@ use mainstay_drivers::{
 use mainstay_model::node::WalPosition;
 use std::net::SocketAddr;
 
-/// The mark of a replica that has caught up. It is the value of `init_slave`, a statement without
-/// effect, because the server has to forget it exactly when it forgets its relay log.
+/// The value of `init_slave` (`init_replica` in MySQL) on a replica that has caught up. It is a
+/// statement without effect. A server variable is used because a restart clears it together with
+/// the relay log.
 const CAUGHT_UP: &str = "DO 'caught up'";
 
 async fn has_caught_up(session: &mut Session, vendor: Vendor) -> Result<bool> {
@@ -35,6 +37,7 @@ async fn has_caught_up(session: &mut Session, vendor: Vendor) -> Result<bool> {
     Ok(session.scalar("reading its replication", &query).await? == CAUGHT_UP)
 }
 
+/// Returns how far the replica has received. Fails unless it applies changes and has caught up.
 pub(super) async fn confirmed_position(node: &Node) -> Result<WalPosition> {
     let vendor = dialect(node).vendor;
     let mut session = admin_session(node).await?;
@@ -68,7 +71,7 @@ impl AckGrants for MariaDb {
 struct Link {
     session: Session,
     vendor: Vendor,
-    /// A primary, and the position that it had when this replica was known to acknowledge nothing.
+    /// The primary's address, and the position that this replica must receive to have caught up.
     goal: Option<(SocketAddr, u64)>,
 }
 
@@ -87,8 +90,8 @@ impl Link {
         set_mark(&mut self.session, self.vendor, CAUGHT_UP).await
     }
 
-    /// The switch takes effect when the receiving thread connects. One message has all statements,
-    /// so that the server finishes them if the call is cancelled.
+    /// Turns acknowledgements on or off, which takes effect when the receiving thread reconnects.
+    /// One message has all statements, so that the server finishes them if the call is cancelled.
     async fn switch(&mut self, state: LinkState, is_on: bool) -> Result<()> {
         let replica = sides(self.vendor).1;
         let mut statements = vec![];

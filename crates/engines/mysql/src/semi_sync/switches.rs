@@ -52,7 +52,7 @@ pub(super) async fn disable(session: &mut Session, vendor: Vendor) -> Result<()>
         .await
 }
 
-/// Reads whether a primary waits, and how many clients acknowledge.
+/// Reads whether a primary waits for acknowledgements, and how many replicas send them.
 pub(crate) async fn read_status(session: &mut Session) -> sqlx::Result<(bool, usize)> {
     let rows = session.try_rows(&format!("SHOW GLOBAL STATUS LIKE '{PREFIX}%'")).await?;
     let values: BTreeMap<String, String> = rows
@@ -85,6 +85,8 @@ pub(crate) async fn require_acknowledger(node: &Node, session: &mut Session) -> 
     Ok(())
 }
 
+/// Records in a server variable that a replica has caught up: see `replica::CAUGHT_UP`. An empty
+/// `mark` clears that.
 pub(super) async fn set_mark(session: &mut Session, vendor: Vendor, mark: &str) -> Result<()> {
     let statement = format!("SET GLOBAL init_{} = {}", sides(vendor).1, literal(mark));
     session.run("noting what it has received", &statement).await

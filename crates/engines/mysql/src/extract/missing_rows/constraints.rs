@@ -1,5 +1,8 @@
 //! Checks the missing rows against the unique and foreign keys of the live tables: once before any
 //! row is inserted, and once inside the transaction.
+//!
+//! The missing rows wait in temporary tables, where they are called staged. In the queries, `m` is
+//! a staged row, `l` a live row, and `p` the parent row that a foreign key refers to.
 
 use super::{
     super::qualified_name,

@@ -1,4 +1,5 @@
-//! Implements `RowRestorer` with the modules beside this one.
+//! Implements `RowRestorer`, which adds the rows of a backup that the live tables lack. The rows
+//! are first staged in temporary tables and checked, and then inserted in one transaction.
 
 use super::{
     super::{
@@ -36,6 +37,7 @@ const COMPARING: [&str; 2] = [
     "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
     "SET SESSION autocommit = 1, innodb_lock_wait_timeout = 10, sql_safe_updates = 0",
 ];
+/// Foreign keys are checked after the inserts, so the order of the tables does not matter.
 const INSERTING: [&str; 2] = [
     "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', foreign_key_checks = 0, \
      unique_checks = 1 /*M! , check_constraint_checks = 1 */",
@@ -120,7 +122,8 @@ impl Comparison {
     ) -> Result<Comparison> {
         let mut cluster = cluster_session(target).await?;
         cluster.run_all(ACTION, &COMPARING.map(String::from)).await?;
-        // An interrupted call has this lock until its session has ended. Galera has no such locks.
+        // Waits for an interrupted earlier call, which holds this lock until its session has ended.
+        // Galera, the mode with `peers`, has no such locks.
         let lock = format!("SELECT GET_LOCK({}, 60)", literal(&spec.stage));
         if target.plan.peers.is_none() && cluster.scalar(ACTION, &lock).await? != "1" {
             return Err(rows_busy());
@@ -196,6 +199,8 @@ impl Comparison {
             let staged = table.counts.missing;
             table.insert(&mut self.cluster, &target.plan.name).await?;
             let name = (table.live.table.schema.clone(), table.live.table.name.clone());
+            // A client has taken a staged row's key, so the row's children would get another
+            // parent.
             if table.counts.missing < staged && parents.contains(&name) {
                 return Err(parent_key_taken(&table.counts.name));
             }

@@ -1,4 +1,6 @@
-//! Compares the live parents of the missing rows with the backup's rows of the same keys.
+//! Compares the live parents of the missing rows with the backup's rows of the same keys. The key
+//! of a deleted parent may have been reused, and a restored row must not be attached to that new
+//! row.
 
 use super::{
     super::{new_table, qualified_name},
@@ -67,6 +69,7 @@ fn has_key_of(key: &[Column], parents: &[(u64, ParentRow)]) -> String {
     conditions.join(" OR ")
 }
 
+/// Compares the parents of one foreign key in batches, and describes the problem if there is one.
 async fn problem(
     cluster: &mut Session,
     backup: &mut Session,
@@ -100,6 +103,7 @@ async fn problem(
     let is_parent = has_values("p", &key.parent_columns, &grouped);
     let last = number(cluster, &format!("SELECT MAX(mainstay_row) FROM {}", table.name)).await?;
     for first in (1..=last).step_by(PARENTS_PER_QUERY) {
+        // Selects each live parent of this batch of staged rows, with its number of children.
         let query = format!(
             "SELECT c.children, {live_row}
              FROM (

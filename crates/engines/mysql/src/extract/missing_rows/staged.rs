@@ -1,7 +1,7 @@
 //! Collects the missing rows of one table in a temporary table, and inserts them from there.
 //!
 //! The backup's rows arrive in batches, in the types of the backup. A checksum shows that they have
-//! arrived unchanged, and what the live table has stored is compared with them.
+//! arrived unchanged. After the insert, the stored rows are compared with them once more.
 
 use super::{
     super::{
@@ -136,6 +136,7 @@ impl StagedTable {
         columns.retain(|column| !column.is_generated);
         let sum = format!("COALESCE({}, 0)", sum_expression(&columns));
         let values = Vec::from_iter(self.former.iter().map(|c| format!("m.{}", ident(&c.name))));
+        // Each batch is added to the count and the checksum, and only its missing rows are kept.
         let after_batch = [
             format!(
                 "SELECT @mainstay_rows + COUNT(*), @mainstay_sum + {sum} INTO @mainstay_rows, @mainstay_sum FROM {}",
@@ -207,6 +208,7 @@ impl StagedTable {
                 first + ROWS_PER_INSERT
             );
             inserted += cluster.try_execute(&insert).await.map_err(failed)?;
+            // The `INSERT` itself counts once. Any further write comes from a trigger.
             writes += 1;
             if !self.live.triggers.is_empty() && triggers::count_writes(cluster).await? != writes {
                 let problem = triggers::problem(&self.counts.name, &self.live.triggers);

@@ -14,7 +14,9 @@ use mainstay_engine_support::tables::{
 
 const PRIMARY: &str = "PRIMARY";
 
-/// The keys of a system-versioned table end with the column that ends a row's lifetime.
+/// Selects the columns of the unique keys for `read_keys`, the primary key first. The third value
+/// is `Key::is_partial`. The column that ends a row's lifetime is left out: the server appends it
+/// to each key of a system-versioned table.
 const UNIQUE_KEYS: &str = "
     SELECT INDEX_NAME, COLUMN_NAME, COLUMN_NAME IS NULL OR NULLABLE = 'YES' OR INDEX_TYPE = 'HASH', '', '', ''
     FROM information_schema.STATISTICS
@@ -145,8 +147,8 @@ async fn read_keys(session: &mut Session, table: &Table<()>, query: &str) -> Res
     Ok(keys)
 }
 
-/// Reads the columns of each unique key, and each column with a row's time of creation. The names
-/// are in lower case.
+/// Reads the groups of columns that tell a row from a later one with the same key: each unique key,
+/// and each column with a row's time of creation. The names are in lower case.
 pub(super) async fn read_identities(
     session: &mut Session,
     table: &Table<()>,

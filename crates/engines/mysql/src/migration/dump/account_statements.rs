@@ -165,6 +165,7 @@ impl Reader<'_, '_> {
                     (false, false) if account.grants.contains(right) => {
                         account.grants.remove(right);
                     }
+                    // A partial revoke: it excludes one database from a global privilege.
                     (false, false) if right.scope == Scope::Database => {
                         account.withheld.insert(right.clone());
                     }

@@ -173,6 +173,7 @@ impl Databases {
         notes: &mut Notes,
     ) -> StatementAction {
         // In a system database, a statement is kept only if its first tokens name another database.
+        // Five tokens reach the name even after `TABLE IF NOT EXISTS`.
         if SYSTEM_DATABASES.contains(&self.current.as_str()) {
             let is_qualified = |at: usize| {
                 statement.has_words_at(at + 1, &["."]) && self.exists(&statement.token(at).value())

@@ -16,7 +16,7 @@ pub(in crate::migration) struct Inventory {
     pub accounts: Accounts,
     /// The stored objects that name their definer.
     pub definitions: BTreeMap<StoredObject, Definition>,
-    /// The name of each table and view, by its name with the database's in lower case.
+    /// The qualified name of each table, view and sequence, keyed by that name in lower case.
     tables: BTreeMap<String, String>,
     /// The first two of these names that differ only in their case.
     pub case_conflict: Option<String>,
@@ -47,6 +47,7 @@ impl Inventory {
         }
         let definer = definer_tokens(statement)
             .filter(|name| !statement.token(name.start).is_any(&["CURRENT_USER", "CURRENT_ROLE"]));
+        // A `DROP`, or a `CREATE` without a definer, ends the recorded one. An `ALTER` keeps it.
         let Some(definer) = definer else {
             if !statement.token(0).is("ALTER") {
                 self.definitions.remove(&object);

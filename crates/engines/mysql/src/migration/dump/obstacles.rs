@@ -1,5 +1,5 @@
-//! Follows a trial, in which rows are left out and the client goes on after errors. It finds the
-//! object that each error is about.
+//! Finds the object that each error of a trial is about. A trial loads a dump without its rows into
+//! a scratch server, and the client goes on after errors.
 
 use super::{
     inventory::named_object,
@@ -16,6 +16,7 @@ const ROW_ERRORS: [u16; 6] = [1048, 1231, 1329, 1451, 1452, 1644];
 /// The errors about a missing table, view or routine.
 const MISSING_OBJECT_ERRORS: [u16; 3] = [1146, 1305, 1824];
 
+/// What is known about the statements that end on one line.
 #[derive(Default)]
 struct Subject {
     /// The object's description and its name in lower case. `None` if the statement is no
