@@ -25,7 +25,7 @@ const DATABASES: &str = "SELECT textsend(datname::text) FROM pg_database WHERE d
 
 /// Lists the tables, and then the B-tree indexes. `path` is the search path of the owner's
 /// sessions, followed by the relation's own schema. The access methods 2 and 403 are heap and
-/// B-tree.
+/// B-tree. `substr(kept, 13)` removes `search_path=`, and the most specific setting wins.
 const RELATIONS: &str = r#"
 SELECT c.oid, textsend(n.nspname::text || '.' || c.relname::text) AS name, c.relkind = 'i' AS is_index, c.relam = 2 AS is_heap,
        textsend(concat_ws(', ', coalesce(nullif((
@@ -88,7 +88,8 @@ async fn check_database(
     database: &Name,
     report: &mut AmcheckReport,
 ) -> Result<()> {
-    // The owner may have the extension in a schema with its own functions of the same names.
+    // An existing copy of the extension is dropped. Its schema may also have functions of the
+    // database's owner with the same names, which must not run as the administrator.
     const INSTALL: &str =
         "DROP EXTENSION IF EXISTS amcheck CASCADE; CREATE EXTENSION amcheck WITH SCHEMA pg_catalog";
     let action = format!("preparing to check database {database}");

@@ -106,6 +106,7 @@ pub(super) enum ReindexScope {
 
 /// Lists the databases including the templates, from which new databases take their collation.
 pub(super) async fn databases_and_templates(node: &Node) -> Result<Vec<Name>> {
+    // The connection limit -2 marks a database whose `DROP` was interrupted.
     const DATABASES: &str = "SELECT textsend(datname::text) FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY 1";
     let rows = connect_admin(node)
         .await?

@@ -120,8 +120,8 @@ pub(super) async fn read_settings(node: &Node) -> Result<BTreeMap<String, String
         .map_err(sql("reading its settings"))
 }
 
-/// Runs after each start. A replica drops the slots that it had as a primary. A primary updates the
-/// extension of its edition, and replicas get that update with the WAL.
+/// Runs after each start. A replica drops the slots that it had as a primary. A primary updates its
+/// engine's own extension, such as TimescaleDB, and replicas get that update with the WAL.
 pub(super) async fn after_start(node: &Node) -> Result<()> {
     upkeep::after_start(node).await?;
     if node.exposure == Exposure::Served

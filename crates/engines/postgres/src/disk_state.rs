@@ -59,7 +59,8 @@ pub(super) async fn read(node: &Node) -> Result<NodeDiskState> {
     let former_histories = (1..wal.timeline)
         .map(|timeline| wal_position(&wal.system_id, timeline, 0).history)
         .collect();
-    // A replica may be ahead by the pages of an unfinished record, without having more data.
+    // `slack` is how far a replica may be beyond `end` without having more data: it may have
+    // received the first pages of a record that was never finished.
     let slack = wal.end_of_record(end).map_or(0, |next| next - end - 1);
     Ok(NodeDiskState {
         role,

@@ -92,9 +92,9 @@ pub(super) static ALL: [Edition; 2] = [
     },
 ];
 
-/// Leaves to the database's owner the functions that check no privileges before TimescaleDB 2.29.1.
-/// `drop_chunks` and the policies do not call them through SQL. The new privileges are recorded as
-/// the initial ones, which keeps them out of dumps.
+/// Lets only the database's owner call the functions that check no privileges before TimescaleDB
+/// 2.29.1. `drop_chunks` and the policies keep working, as they do not call them through SQL. The
+/// new privileges are recorded as the initial ones, which keeps them out of dumps.
 const PROTECT_CHUNKS: &str = "
 DO $protect$ DECLARE member regprocedure; BEGIN
     FOR member IN
@@ -145,7 +145,8 @@ pub(super) fn is_build(bin_dir: &Path) -> bool {
     host_files::is_file(bin_dir.with_file_name("share").join("postgres.bki"))
 }
 
-/// Whether the programs belong to any of Mainstay's builds, also to one in Debian's layout.
+/// Whether Mainstay has installed the programs, from conda packages or in Debian's layout. In the
+/// latter, the build's root is five levels above `usr/lib/postgresql/17/bin`.
 pub(super) fn is_any_build(bin_dir: &Path) -> bool {
     is_build(bin_dir) || bin_dir.ancestors().nth(5).is_some_and(is_self_contained)
 }

@@ -42,7 +42,7 @@ use mainstay_model::{
 use offered::{CRON, OFFERED, Offered, PARTMAN, Trust};
 use std::collections::BTreeMap;
 
-/// The schema in which earlier versions created the extensions that need a superuser.
+/// The schema in which earlier versions of Mainstay created the extensions that need a superuser.
 const EXTENSIONS_SCHEMA: &str = "extensions";
 
 struct AvailableExtension {
@@ -206,7 +206,8 @@ fn obstacle_in(node: &Node, database: &str, name: &str) -> Option<String> {
         let hint = offered.install_hint(node);
         return Some(format!("extension {name} is not installed on this host: {hint}"));
     }
-    // In a migration to a further database, the plan names that one, and not the cluster's own.
+    // In a migration with `--into`, the plan names that database instead of the cluster's own, so
+    // it does not show where pg_cron runs by default.
     let is_further = node.migration.database.is_some()
         && node.plan.settings.get(parameters::CRON_DATABASE).is_none_or(String::is_empty);
     if name == CRON && (is_further || database != server::cron_database(node)) {
@@ -263,7 +264,8 @@ pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<(
 /// Returns the schema for an extension if the user names none. A database that has Mainstay's
 /// schema for extensions keeps using it, as its clients may name that schema.
 async fn default_schema(session: &Session, name: &str) -> Result<&'static str> {
-    // Its many functions belong to the user, and would make the guard refuse other extensions.
+    // pg_partman gets its own schema. Its functions belong to the user, and other extensions are
+    // refused in a schema where a user's functions could run during their installation.
     if name == PARTMAN {
         return Ok("partman");
     }

@@ -43,8 +43,8 @@ pub(super) fn access_rules(node: &Node) -> String {
     node.plan.accounts.users.iter().map(rules).collect()
 }
 
-/// Whether the user owns all databases. It then acts as the cluster's user, which owns the objects
-/// that it creates.
+/// Whether the user owns all databases. It then acts as the cluster's user, so the objects that it
+/// creates belong to that user.
 fn owns_all_databases(user: &DbUser) -> bool {
     user.access == DbAccess::Owner && user.databases.is_empty()
 }

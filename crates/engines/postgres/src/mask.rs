@@ -1,6 +1,8 @@
-//! Removes what a masking script does not reach, but would expose original data or allow the
-//! original logins: other databases, prepared transactions, passwords, user mappings, and derived
-//! data such as materialized views, statistics and old entries of indexes.
+//! A masking script replaces sensitive values in a copy of a cluster. This removes what such a
+//! script does not reach, but would expose original data or allow the original logins: other
+//! databases, prepared transactions, passwords, user mappings, and derived data such as
+//! materialized views, statistics and old entries of indexes. Objects of users have OIDs from 16384
+//! on.
 
 use crate::{
     access::{ADMIN, REPLICATION},

@@ -59,9 +59,12 @@ family(id, part) AS (
 /// chunks that begin with the same column. The catalogue does not link the indexes of chunks, and
 /// counting too many uses does no harm.
 ///
-/// `t` is the table, `i` the index's row in `pg_index`, and `x` its row in `pg_class`. The first
-/// column is the table's name, the last says whether the planner reads statistics of the index, and
-/// [`parse_index`] names the others.
+/// `t` is the table, `i` the index's row in `pg_index`, and `x` its row in `pg_class`. The columns
+/// are: 0 the table, 1 the index, 2 whether the table has partitions or chunks, 3 what two indexes
+/// must share to be compared, 4 the key, 5 whether the index is needed even if unused, 6 whether it
+/// serves a foreign key, 7 whether it is valid, 8 whether its build has failed, 9 whether a
+/// `REINDEX` has left it, 10 its uses, 11 its bytes, and 12 whether it gives the planner
+/// statistics.
 const INDEXES: &str = ",
 counted AS (
     SELECT
@@ -204,6 +207,7 @@ async fn database_findings(
         finding.problem == IndexProblem::Unused
             && finding.index.as_ref().is_some_and(|name| with_statistics.contains(name))
     });
+    // Selects the large tables of which scans have read many times as many rows as they have.
     let scanned_tables = format!(
         "{WITH_TABLES}
          SELECT nspname::text, relname::text, format('%I.%I', nspname, relname), rows_read, bytes

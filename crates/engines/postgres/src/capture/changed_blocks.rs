@@ -1,5 +1,6 @@
 //! Finds the blocks that changed between two WAL positions, from the WAL summaries of PostgreSQL 17
-//! and later. A block that no summary lists is unchanged.
+//! and later. A block that no summary lists is unchanged. Changes are recorded by *piece*: the
+//! fixed-size run of blocks in which a backup stores a file.
 //!
 //! Only main forks are considered: the free space map is not WAL-logged, and the visibility map is
 //! changed by records that do not reference its blocks.

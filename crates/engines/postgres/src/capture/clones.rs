@@ -1,5 +1,6 @@
 //! Clones a running server with reflinks. It is a base backup whose files are not read: the WAL
-//! between `pg_backup_start` and `pg_backup_stop` makes the clones consistent.
+//! between `pg_backup_start` and `pg_backup_stop` makes the clones consistent. The caller verifies
+//! the clone against an earlier backup, the *reference*, in the fixed-size *pieces* of its files.
 
 use super::{
     BackupStart,

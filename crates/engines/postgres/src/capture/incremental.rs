@@ -6,8 +6,9 @@
 //! later write would have changed it. Its checksum is reused from the earlier manifest, and its
 //! content from the storage.
 //!
-//! If the server can list the changed blocks of a relation ([`ChangedBlocks`]), only the pieces
-//! that contain them are read. All other files are read in full.
+//! A backup stores a file in fixed-size *pieces*. If the server can list the changed blocks of a
+//! relation ([`ChangedBlocks`]), only the pieces that contain them are read. All other files are
+//! read in full.
 
 use super::{
     BackupStart, MANIFEST,

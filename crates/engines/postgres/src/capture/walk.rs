@@ -60,9 +60,9 @@ pub(super) struct WalkEntry {
 }
 
 impl WalkEntry {
-    /// Whether the WAL repairs the absence of this file. Relations and transaction state may be
-    /// removed while the backup runs, but a map or a configuration file may not. The marker of a
-    /// rewind is removed when the verification ends.
+    /// Whether the file may be deleted during the backup without harm. The WAL repeats the removal
+    /// of relations and transaction state, but not that of a filenode map or a configuration file.
+    /// [`UNVERIFIED_FILE`] is deleted once a rewound node has been verified.
     pub fn may_vanish(&self) -> bool {
         let is_nested = self.path.components().count() > 1;
         self.path == Path::new(UNVERIFIED_FILE)

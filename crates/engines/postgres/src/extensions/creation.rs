@@ -1,7 +1,8 @@
 //! Creates an extension for the cluster's user, in any schema.
 //!
-//! A script that runs as the superuser must not meet a function of a user. So for the length of one
-//! transaction, each schema that it searches is replaced by an empty one of the same name.
+//! An extension's script that runs as the superuser must not find and call a function of a user. So
+//! for the length of one transaction, each schema that the script searches is replaced by an empty
+//! one of the same name.
 
 use super::{
     faults,
@@ -26,8 +27,10 @@ SELECT r.name::text, v.schema::text AS fixed_schema, n.nspname::text AS present_
   LEFT JOIN pg_extension e ON e.extname = r.name LEFT JOIN pg_namespace n ON n.oid = e.extnamespace
  ORDER BY depth DESC";
 
-/// Runs the script in empty schemas, and moves its objects to the real ones. The required
-/// extensions are moved along. References by name stay right, as the names are the same in the end.
+/// Runs the script in empty schemas, and moves its objects to the real ones, which are renamed to
+/// `mainstay_aside_N` meanwhile. The required extensions are moved along; `fixed` has those that
+/// are marked as relocatable only for this. References by name stay right, as the names are the
+/// same in the end.
 const IN_EMPTY_SCHEMAS: &str = "
 DECLARE
     required name[] := {required};
@@ -78,7 +81,8 @@ const ITSELF_AND_REQUIRED: &str = "ARRAY(
     SELECT e.extname FROM pg_extension e, pg_extension this WHERE this.extname = {name} AND (e.oid = this.oid OR e.oid IN (
         SELECT refobjid FROM pg_depend WHERE (classid, objid, refclassid) = (this.tableoid, this.oid, this.tableoid))))";
 
-/// Gives the extension, but not its objects, to the database's owner. No statement does that.
+/// Gives the extension, but not its objects, to the database's owner. PostgreSQL has no statement
+/// for that. The role with the OID 10 is the superuser that `initdb` created.
 const GIVE_TO_OWNER: &str = "
 WITH given AS (
     UPDATE pg_extension e SET extowner = d.datdba FROM pg_database d JOIN pg_roles r ON r.oid = d.datdba

@@ -1,8 +1,8 @@
 //! The extensions that work only after an administrator has allowed them for the cluster.
 //!
-//! Each permission is a setting of the cluster. The server cannot be asked for it, as any session
-//! can set a parameter that the server does not know. So Mainstay turns the extension on or off in
-//! each database's catalogue, which keeps the user's foreign servers and tables.
+//! Each permission is a setting of the cluster. It cannot be checked as a server parameter, as any
+//! session can set a parameter that the server does not know. So Mainstay turns the extension on or
+//! off in each database's catalogue, which keeps the user's foreign servers and tables.
 
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{Action, ActionKind, amount::parse_bool};

@@ -29,8 +29,8 @@ const ACTION: &str = "looking at the restored extensions";
 /// Keeps the trigger of `cron.job` from running, as it needs a library that the host may lack.
 const WITHOUT_TRIGGER: &str = "SET LOCAL session_replication_role = replica";
 
-/// Gives the jobs the new names of the cluster's user and database. Returns the checks that say
-/// what the data would do by itself, and what this host lacks for it.
+/// Gives pg_cron's jobs the new names of the cluster's user and database. Returns checks for the
+/// extensions that this host lacks, and for those that run jobs or contact other servers.
 pub(crate) async fn check(node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
     let mut created = BTreeSet::new();
     let mut cron_databases = vec![];
@@ -78,7 +78,8 @@ async fn created_names(session: &Session) -> Result<Vec<String>> {
     rows.iter().map(|row| Ok(Name::new(row.cell(0)?).to_string())).collect()
 }
 
-/// Returns the number of jobs.
+/// Replaces the backup's names of the user and the database in pg_cron's tables, and returns the
+/// number of jobs.
 async fn rename_in_jobs(node: &Node, session: &Session, metadata: &BackupMetadata) -> Result<i64> {
     let user = node.plan.accounts.user.user.as_str();
     let renames = [("role", "username", user), ("database", "database", cluster_database(node))];
@@ -123,7 +124,8 @@ fn missing(node: &Node, name: &str) -> Option<Check> {
     Some(Check::skipped(EXTENSIONS_CHECK, detail))
 }
 
-/// Asks for the database that has pg_cron, if the setting names another one.
+/// Returns a check that corrects `cron.database_name`, if that does not name the database that has
+/// pg_cron. `found` lists the databases with the extension.
 fn follow_cron_database(node: &Node, metadata: &BackupMetadata, found: &[String]) -> Option<Check> {
     let own = cluster_database(node);
     let current = cron_database(node);
@@ -141,6 +143,7 @@ fn follow_cron_database(node: &Node, metadata: &BackupMetadata, found: &[String]
     Some(Check { setting: Some(Box::new(setting)), ..Check::new(CRON, true, detail) })
 }
 
+/// Returns a passed check that sets `name` to `off` if the data becomes a copy of its cluster.
 fn off_in_copies(check: &str, detail: String, name: &str, off: &str) -> Check {
     let setting =
         NeededSetting { name: name.into(), value: Some(off.into()), only_in_copies: true };

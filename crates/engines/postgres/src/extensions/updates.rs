@@ -118,8 +118,8 @@ fn advice(node: &Node, database: &str, name: &str) -> String {
     )
 }
 
-/// Also prepares the session for the updates. An edition's extension is left out, as it is updated
-/// at every start.
+/// Lists the outdated extensions, and prepares the session for their updates. The engine's own
+/// extension, such as TimescaleDB, is left out, as it is updated at every start.
 async fn list_outdated(node: &Node, session: &Session) -> Result<Vec<Outdated>> {
     let settings = format!("{SESSION_SETTINGS}; {USE_ORIGINALS}");
     session.batch_execute(&settings).await.map_err(sql(ACTION))?;
@@ -135,7 +135,8 @@ async fn list_outdated(node: &Node, session: &Session) -> Result<Vec<Outdated>> 
     Ok(outdated)
 }
 
-/// An update may replace functions, so the setup follows in the same transaction.
+/// Updates one extension. That may replace its functions, so the [`setup`] statements, which set
+/// their privileges, run again in the same transaction.
 async fn update(
     node: &Node,
     database: &Name,
@@ -164,7 +165,7 @@ async fn update(
     session.batch_execute(&statements).await.map_err(sql(&action))
 }
 
-/// Logs in as the owner of an extension. The script meets that user's code, and the new objects
+/// Logs in as the owner of an extension. The script may call that user's code, and the new objects
 /// must belong to that user, so it cannot run in a session of the superuser.
 async fn log_in_as(node: &Node, database: &Name, owner: &str) -> Result<Session> {
     let mut node = node.clone();

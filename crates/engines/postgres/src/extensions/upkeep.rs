@@ -34,7 +34,8 @@ SELECT textsend(datname::text) FROM pg_database d
 
 /// pg_cron's launcher runs statements as the superuser, with the settings of its database. A search
 /// path that the owner has set there could replace an operator, so the role gets the default one. A
-/// launcher that has started with such a path is ended, and starts again by itself.
+/// launcher that has started with such a path is ended, and starts again by itself. The superuser
+/// has the OID 10.
 const PIN_LAUNCHER_PATH: &str = r#"
 DO $$ BEGIN
     IF NOT EXISTS (SELECT FROM pg_db_role_setting, unnest(setconfig) setting WHERE setrole = 10 AND setdatabase = 0 AND setting LIKE 'search\_path=%') THEN
@@ -79,6 +80,7 @@ pub(super) fn load_hints_sql(node: &Node) -> String {
     LOAD_HINTS.replace("{has_library}", &has_library(node, HINT_PLAN).to_string())
 }
 
+/// Whether an administrator has explicitly allowed or forbidden any extension in [`PERMISSIONS`].
 fn has_decision(node: &Node) -> bool {
     PERMISSIONS.iter().any(|permission| permission.decision(&node.plan).is_some())
 }
@@ -100,7 +102,7 @@ pub(crate) async fn after_start(node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// The periodic part, which most clusters do not need.
+/// Runs periodically. It does nothing without a permission's setting, pg_cron or pg_hint_plan.
 pub(crate) async fn maintain(node: &Node) -> Result<()> {
     if has_decision(node) || has_library(node, CRON) || has_library(node, HINT_PLAN) {
         update_databases(node).await?;

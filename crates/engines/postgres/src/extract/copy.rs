@@ -340,8 +340,8 @@ async fn copy_privileges(backup: &Session, cluster: &Session, stage: &str) -> Re
         )
         FROM pg_statistic_ext
         WHERE stxrelid IN (SELECT oid FROM staged)";
-    // The cluster's default privileges are for new tables, and are revoked. Mainstay's own grants
-    // of whole tables follow the cluster, unless `REVOKED` finds them revoked in the backup.
+    // The cluster's default privileges are for new tables, and are revoked. The grant to Mainstay's
+    // role for read access stays, unless `REVOKED` finds it revoked in the backup.
     const DEFAULTS: &str = "SELECT DISTINCT format(
              'REVOKE ALL ON %s FROM %s',
              c.oid::regclass,
@@ -350,6 +350,8 @@ async fn copy_privileges(backup: &Session, cluster: &Session, stage: &str) -> Re
          FROM staged c, aclexplode(c.relacl) a
          WHERE a.grantee <> c.relowner
              AND pg_get_userbyid(a.grantee) <> 'mainstay_read_all_data'";
+    // `{reads}` is Mainstay's role for read access, and a grant to `{mark}` records a revocation
+    // from it. Their grants on whole tables are left to `REVOKED`; see `with_revocations`.
     const GRANTS: &str = "
          SELECT format(
              'GRANT %s %s ON %s TO %s%s',
@@ -368,7 +370,8 @@ async fn copy_privileges(backup: &Session, cluster: &Session, stage: &str) -> Re
              aclexplode(o.acl) a
          WHERE o.columns <> ''
              OR a.grantee <> c.relowner AND pg_get_userbyid(a.grantee) NOT IN ('{reads}', '{mark}')";
-    // The table's schema may be created again, and would then be granted.
+    // A table is also revoked if its schema was: a schema that is created again lacks that
+    // revocation, and would be granted.
     const REVOKED: &str = "
         SELECT format({revoke}, c.oid::regclass)
         FROM staged c

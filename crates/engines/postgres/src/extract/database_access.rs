@@ -1,8 +1,8 @@
 //! Gives the objects in the copy of a database the owners and privileges of the originals. The
-//! administrator does this, as it runs no code of users.
+//! administrator can do this safely, because `ALTER … OWNER` and `GRANT` run no code of users.
 //!
-//! An object whose owner the cluster lacks stays with the cluster's user. A view or a `SECURITY
-//! DEFINER` function then has that user's rights, so it is granted to nobody.
+//! An object whose owner the cluster lacks stays with the cluster's user. Such a view or `SECURITY
+//! DEFINER` function would run with that user's rights, so no other role gets privileges on it.
 
 use crate::{
     connect::{Session, sql},
@@ -42,18 +42,28 @@ WHERE s.deptype = 'o'
             AND (d.deptype IN ('e', 'i') OR d.deptype = 'a' AND o.type = 'sequence')
     )";
 
-/// Selects the statements that revoke what the original has revoked from Mainstay's role.
+/// Selects the statements that repeat what owners have revoked from [`READ_DATA_ROLE`], which
+/// otherwise reads every table. A revocation is recorded as a grant to `pg_read_all_data`, its
+/// *mark*, so that Mainstay does not grant the object again.
 const REVOKED: &str = "
 SELECT format({revoke}, c.oid::regclass) FROM pg_class c WHERE {is_revoked} AND c.relpersistence <> 't'
 UNION ALL
 SELECT format({revoke_schema}, n.oid::regnamespace) FROM pg_namespace n WHERE {is_schema_revoked}";
 
 /// Selects the statements that turn the privileges of new objects into those of the originals. `$1`
-/// has the cluster's roles, `$2` is its user, and `$3` is a role whose privileges Mainstay maintains,
-/// except those on columns. The marks of revocations are left to [`REVOKED`].
+/// has the cluster's roles, `$2` is its user, and `$3` is [`READ_DATA_ROLE`]. Objects that users
+/// have created have OIDs from 16384 on.
 ///
 /// All revocations come before the grants, which let other roles connect. `kind` is the argument
 /// of `acldefault`, or NULL where the owner has no privileges at first.
+///
+/// The last `CASE` decides which grants are copied. Its branches, in order:
+///
+/// 1. The owner needs a grant only where it has no privileges at first.
+/// 2. Nobody else gets a view or `SECURITY DEFINER` function that has lost its owner (`is_closed`).
+/// 3. The marks of revocations are left to [`REVOKED`].
+/// 4. `$3` keeps its grants on columns. Mainstay maintains its other grants itself.
+/// 5. `PUBLIC` (0) and the cluster's other roles keep their grants.
 const PRIVILEGES: &str = "
 WITH all_objects (classid, objid, prefix, target, columns, kind, acl, owner, is_definer) AS (
     SELECT tableoid, oid, '', CASE relkind WHEN 'S' THEN 'SEQUENCE ' ELSE 'TABLE ' END || oid::regclass, '',

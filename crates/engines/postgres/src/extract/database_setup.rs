@@ -1,5 +1,6 @@
-//! Gives the copy of a database the locale and settings of its original, and keeps it from doing the
-//! original's work. `original` and `copy` are sessions of the administrator in these databases.
+//! Gives the copy of a database the locale and settings of its original, and removes what would run
+//! jobs or contact other servers. `original` and `copy` are sessions of the administrator in these
+//! databases.
 
 use super::{catalogue, execute_atomically, schema_comment, staging::comment_statement};
 use crate::{

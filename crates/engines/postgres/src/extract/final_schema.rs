@@ -24,9 +24,8 @@ fn replaced_schema(spec: &ExtractSpec) -> String {
     format!("{}_old", spec.stage)
 }
 
-/// Checks that the table can be restored, and returns its estimated rows. Which table is meant is
-/// certain only once the backup runs, so this uses the backup's metadata, which lists the largest
-/// tables.
+/// Checks that the table can be restored, and returns its estimated rows. No instance of the backup
+/// runs yet, so the table is looked up in the backup's metadata, which lists the largest tables.
 pub(super) async fn check(
     target: &Node,
     metadata: &BackupMetadata,
@@ -60,8 +59,9 @@ pub(super) async fn check(
     Ok(estimate.map(|(_, rows)| rows))
 }
 
-/// Fails if the table was unlogged at a point in time after the backup. That is assumed if nothing
-/// shows it as logged: neither the backup nor the cluster.
+/// Fails if the table was probably unlogged at the target time of a point-in-time restore. A live
+/// table must be unlogged now, and must have been unlogged or absent in the backup. For a dropped
+/// table, the backup decides.
 pub(super) async fn check_replay(
     target: &Node,
     metadata: &BackupMetadata,

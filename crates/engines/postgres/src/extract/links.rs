@@ -140,6 +140,8 @@ pub(super) async fn copy_publication_memberships(
     cluster: &Session,
     stage: &str,
 ) -> Result<Vec<String>> {
+    // Each statement repeats the column list and the row filter. `staged` is the staging schema of
+    // a partition from another schema than the table's.
     let memberships = format!(
         "SELECT
              p.pubname::text,

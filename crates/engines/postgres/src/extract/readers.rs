@@ -1,6 +1,10 @@
 //! Keeps a restored table or database from having readers that the live one lacks, as the backup
 //! may be older than a `REVOKE`. One query lists who reads the copy. A second one, in the live
 //! database, turns that list into the statements that revoke the rest.
+//!
+//! In the SQL, `{reads}` is Mainstay's role that may read every table unless an owner has revoked
+//! that. A grant to `{mark}` records such a revocation. [`with_revocations`] fills in both roles,
+//! and the conditions and statements about them. Objects of users have OIDs from 16384 on.
 
 use super::staging::IS_STAGED;
 use crate::{
@@ -38,8 +42,8 @@ SELECT oid, oid::regclass::text
 FROM pg_class
 WHERE oid >= 16384 AND relkind IN ('r', 'p', 'v', 'm', 'f', 'S') AND relpersistence <> 't'";
 
-/// Lists as JSON which columns each role reads. Mainstay's role counts even if its grant is still
-/// to come. `root` stands in for a partition that the live table does not have.
+/// Lists as JSON which columns each role may read in the copies. `{reads}` counts even if Mainstay
+/// has not granted it the table yet. `root` stands in for a partition that the live table lacks.
 const READERS: &str = "
 WITH copies (id, name) AS ({copies})
 SELECT coalesce(json_agg(reader), '[]')::text
@@ -136,8 +140,8 @@ fn fill(template: &str) -> String {
     with_revocations(&template.replace("{policies}", POLICIES))
 }
 
-/// Limits the staged copy of the table `original`, if the cluster has that table. A copy that
-/// replaces it is meant to bring back the policies of the backup.
+/// Limits the staged copy of the table `original`, if the cluster has that table. Only a renamed
+/// copy is also held to the live policies: one that replaces the table restores the backup's.
 pub(super) async fn limit_table(
     cluster: &Session,
     stage: &str,

@@ -22,8 +22,8 @@ pub(super) struct StagedSchema {
     pub home: String,
 }
 
-/// Lists the base schema and the schemas of its partitions, each with its comment as its home. A
-/// name comes before those that it begins with.
+/// Lists the base schema and the schemas of its partitions, each with its comment as its home. Of
+/// two names such as `x_p1` and `x`, the longer comes first, so they can be replaced in a text.
 pub(super) async fn list(session: &Session, base: &str) -> Result<Vec<StagedSchema>> {
     let query = format!(
         "SELECT nspname::text, coalesce(obj_description(oid, 'pg_namespace'), '')

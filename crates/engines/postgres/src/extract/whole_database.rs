@@ -27,8 +27,8 @@ use mainstay_engine_support::tables::{database_exists, database_replaced, not_in
 use mainstay_model::{ActionKind, Error, ErrorCode};
 use tokio_postgres::error::SqlState;
 
-/// Lists what a copy lacks. The database's comment is lost, as it marks the copy while that is
-/// renamed.
+/// Lists what a copy lacks. The database's comment is lost, because the copy's comment holds its
+/// staging name until the operation finishes.
 const NOT_COPIED: &str = "
 SELECT format('the rows of %s: it is unlogged, and backups do not contain them', oid::regclass)
 FROM pg_class
@@ -132,6 +132,7 @@ pub(super) async fn copy(
 }
 
 async fn accepts_connections(cluster: &Session, database: &str) -> Result<bool> {
+    // The connection limit -2 marks a database whose `DROP` was interrupted.
     const ACCEPTS: &str = "SELECT EXISTS (
         SELECT FROM pg_database WHERE datname = $1::text AND datallowconn AND datconnlimit <> -2)";
     cluster.query_one_scalar(ACCEPTS, &[&database]).await.map_err(sql("looking for the database"))

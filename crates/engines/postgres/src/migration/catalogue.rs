@@ -376,7 +376,8 @@ pub(super) async fn outdated_objects(sides: &mut SessionPair) -> Result<Option<S
     let is_outdated = |object: &&Object| match copies.get(&(&object.kind, &object.key)) {
         // A missing object is not named again for its columns or query.
         None => !object.kind.contains(" of "),
-        // Another version may never print the same text, so a user's own change has to count.
+        // Another version may never print the same text. So a copy that the user has changed since
+        // the migration created it counts as up to date.
         Some(copy) if copy.is_changed && source_major != cluster_major => false,
         Some(copy) => copy.definition_hash != object.definition_hash,
     };

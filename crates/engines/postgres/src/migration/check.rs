@@ -77,7 +77,8 @@ pub(super) fn unstoppable_writers_query() -> String {
 }
 
 /// Selects the [`SourceInfo`]. `mine` has the tables, materialized views and sequences that a dump
-/// reads. Those of extensions come with the extensions.
+/// reads. Those of extensions come with the extensions. `substr(s, 31)` is the value after
+/// `default_transaction_read_only=`.
 const SOURCE_INFO_QUERY: &str = "
 WITH mine AS (
     SELECT
@@ -448,8 +449,8 @@ fn check_source_info(source_info: &SourceInfo, source: &SourceDatabase) -> Vec<M
 }
 
 /// Returns a check for each extension of the source. One that the cluster cannot get stops the
-/// migration if a column has one of its types, and is otherwise left out with a warning. The trial
-/// finds the other objects that need it.
+/// migration if a column has one of its types, and is otherwise left out with a warning. Other
+/// objects that need it are found when the definitions are tried on a scratch server.
 async fn check_extensions(node: &Node, used: &[SourceExtension]) -> Result<Vec<MigrationCheck>> {
     const NAME: &str = "extension";
     let installed = installed_extensions(node).await?;

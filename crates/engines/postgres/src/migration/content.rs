@@ -304,6 +304,8 @@ impl Comparison {
     }
 }
 
+/// Reads the last value of each sequence of users, and whether that was handed out. `query_to_xml`
+/// runs a query for each sequence within one statement.
 pub(super) async fn read_sequences(session: &mut PsqlSession) -> Result<Positions> {
     let query = format!(
         "SELECT coalesce(

@@ -2,9 +2,9 @@
 //! take at the same position of the source's WAL. Then writes pause, and only what replication has
 //! not carried since is copied and compared.
 //!
-//! `name` is the name of the migration's publication and subscription. `verified` is the mark that
-//! [`verify`] returned: the stamp of each published table and then the fingerprint of the
-//! catalogues, separated by spaces.
+//! `name` is the name of the migration's publication and subscription. `verified` is the text that
+//! [`verify`] returned as its `mark`: the [`Table::stamp`] of each published table and then a hash
+//! of the catalogues, separated by spaces. It shows what has changed since the comparison.
 
 use super::{
     FROM_USER_TABLES,

@@ -1,9 +1,11 @@
 //! Prepares the database that a migration fills, empties it after a failure, and opens it at the
 //! end.
 //!
-//! The cluster serves its other databases during a migration into a further one. No client may
-//! connect to that one meanwhile, and the migration logs in as [`LOADER`], so that the cluster's
-//! user needs no further right.
+//! With `--into`, a migration fills a *further database* while the cluster serves its others. No
+//! client may connect to that database meanwhile, and the migration logs in as [`LOADER`], so that
+//! the cluster's user needs no additional right. `Record::Created` says that the migration created
+//! the database, and `Record::Claimed` that it found it empty; only then may a failure drop or
+//! empty it.
 
 use super::{
     FROM_USER_TABLES, jobs, locale,
@@ -198,6 +200,7 @@ pub(super) async fn clear(node: &Node) -> Result<()> {
     Record::Claimed.remove(node).await
 }
 
+/// Drops the migration's temporary roles.
 async fn drop_helpers(node: &Node) -> Result<()> {
     let admin = connect_target_or_default(node).await?;
     for name in [LOADER, OWNERS] {

@@ -194,6 +194,7 @@ async fn compare(
 /// skipped if the setting is unchanged, as a cutover can fail before it has changed anything.
 /// Sessions are also terminated before the commit, because a repeated call finds nothing to do.
 async fn allow_writes(node: &Node, source: &SourceDatabase, before: Option<&str>) -> Result<()> {
+    // `substr` removes `default_transaction_read_only=`.
     const SETTING: &str = "SELECT substr(s, 31)
          FROM pg_db_role_setting k
          JOIN pg_database d ON d.oid = k.setdatabase, unnest(k.setconfig) s

@@ -150,6 +150,7 @@ fn checks(node: &Node, loaded: &Loaded, plan: &Plan) -> Vec<MigrationCheck> {
     [rights::checks(plan), Vec::from_iter(undefined), loaded.jobs.checks(node, plan)].concat()
 }
 
+/// Loads the dump, and then applies its owners and privileges. A trial leaves out the rows.
 async fn load_with_rights(node: &Node, path: &Path, is_trial: bool) -> Result<(Loaded, Plan)> {
     let (dump, format) = open(path).await?;
     database::prepare(node).await?;

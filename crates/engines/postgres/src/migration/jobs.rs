@@ -1,5 +1,5 @@
-//! Moves the jobs of `pg_cron`. They are kept in a record until the database is opened, so that
-//! none runs during the migration.
+//! Migrates the jobs of `pg_cron`. They are saved in `Record::Jobs` and scheduled only when the
+//! migration ends, so that none runs before.
 
 use super::{
     list_names,

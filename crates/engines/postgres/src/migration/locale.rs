@@ -158,7 +158,8 @@ async fn read(admin: &Session, database: &str) -> Result<Locale> {
     query_json(admin, &query, "reading the locale").await
 }
 
-/// Whether the locale was chosen when the cluster was created. A further database has its own.
+/// Whether the locale was chosen when the cluster was created. That choice does not apply to the
+/// database that `--into` names.
 fn is_chosen(node: &Node) -> bool {
     node.plan.locale.is_some() && node.migration.database.is_none()
 }
@@ -264,6 +265,7 @@ async fn drop_sample(admin: &Session) -> Result<()> {
 /// with it. The sessions of a connection pooler are ended, as they keep the old locale.
 async fn set(admin: &Session, node: &Node, locale: &Locale) -> Result<()> {
     const ACTION: &str = "changing the locale";
+    // OIDs from 16384 on are of objects made after `initdb`. 100 is the default collation.
     const REINDEX: &str = "DO $$ DECLARE stale regclass; BEGIN
         FOR stale IN SELECT indexrelid FROM pg_index WHERE indexrelid >= 16384 AND 100 = ANY (indcollation) AND EXISTS (
             SELECT FROM pg_depend WHERE (classid, objid, deptype) = ('pg_class'::regclass, indrelid, 'e'))

@@ -16,7 +16,7 @@ const OLDEST_SOURCE: u32 = 13;
 pub(super) const MAX_PAUSED_BYTES: u64 = 16 << 20;
 
 /// An expression for the weight of the large objects in bytes. Each costs some queries at the
-/// source, about as much as two pages of rows.
+/// source, about as much as two pages of rows (16384 bytes).
 pub(super) const LARGE_OBJECT_BYTES: &str = "(SELECT CASE count(*) WHEN 0 THEN 0 ELSE pg_table_size('pg_largeobject') + 16384 * count(*) END FROM pg_largeobject_metadata)";
 
 /// A condition: whether the table `c` can be published as it is, and still accept `UPDATE` and

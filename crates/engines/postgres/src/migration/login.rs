@@ -35,7 +35,7 @@ pub(super) const CLUSTER: &str = "the cluster";
 /// The name of the migration's sessions on both servers.
 pub(super) const APPLICATION: &str = "mainstay migration";
 
-/// The temporary role that logs in to a further database. It is a member of the cluster's user.
+/// The temporary role that logs in to the database of `--into`, as a member of the cluster's user.
 pub(super) const LOADER: &str = "mainstay_migration";
 
 /// The temporary role whose members may own objects in every schema while a dump is loaded.

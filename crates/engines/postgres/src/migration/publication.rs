@@ -45,8 +45,8 @@ LOOP EXECUTE format('ALTER PUBLICATION {name} DROP TABLE ONLY %s', lost); END LO
     )
 }
 
-/// Creates an empty publication. If the user may create an event trigger, that removes a table from
-/// it in the transaction that drops the table's key.
+/// Creates an empty publication and, if the user may, an event trigger. The trigger unpublishes a
+/// table in the transaction that drops the table's key.
 pub(super) async fn create(node: &Node, from: &Login, name: &str) -> Result<()> {
     let body = format!(
         "DECLARE lost regclass; BEGIN {} EXCEPTION WHEN OTHERS THEN NULL; END",

@@ -97,7 +97,8 @@ impl Synchronizer<'_> {
         let others = others.iter().map(|s| format!("SET LOCAL synchronous_commit = off; {s}"));
         let all: Vec<String> = others.chain([last.clone()]).collect();
         for statement in all {
-            // Mainstay's maintenance may have granted something on the same object just then.
+            // A refused statement is tried once more, as Mainstay's maintenance may have granted
+            // something on the same object just then.
             if !execute_unless_refused(self.admin, &statement, ACTION).await? {
                 self.admin.batch_execute(&statement).await.map_err(sql(ACTION))?;
             }

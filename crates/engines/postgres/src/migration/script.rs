@@ -234,7 +234,7 @@ impl Loader<'_> {
                     self.open_dump_line = None;
                     self.is_restricted = false;
                 }
-                // Its roles may precede a dump.
+                // The roles from pg_dumpall may precede a dump, but its databases are refused.
                 "-- Databases" if self.is_of_cluster => return Err(invalid_dump(format!("the dump is of pg_dumpall; {ONE_DATABASE_HINT}"))),
                 "-- PostgreSQL database cluster dump" => self.is_of_cluster = true,
                 "-- PostgreSQL database cluster dump complete" => self.is_of_cluster = false,
@@ -318,6 +318,7 @@ impl Loader<'_> {
     /// has set, or to the cluster's user. Rows are written by the login, which bypasses policies.
     async fn choose_role(&mut self, statement: &Statement) -> Result<(), tokio_postgres::Error> {
         let node = self.node;
+        // Without `--into`, the login is the cluster's user already, so no role is set.
         let user = node.migration.database.as_ref().map(|_| node.plan.accounts.user.user.clone());
         if let Some(preparation) = self.accounts.preparation(statement) {
             self.set_role(user.clone()).await?;

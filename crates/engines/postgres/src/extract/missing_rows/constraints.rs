@@ -1,5 +1,8 @@
 //! Checks the missing rows against the unique and foreign keys of the live tables: once before any
 //! row is inserted, and once inside the transaction.
+//!
+//! The missing rows wait in temporary tables, where they are called staged. In the queries, `OFFSET
+//! 0` makes the server look up each row's key instead of joining whole tables.
 
 use super::{
     keys::{ForeignKey, UniqueKey},
@@ -32,6 +35,8 @@ pub(super) async fn violations(
             Moment::Inserted => table.inserted_rows(),
         };
         for key in &table.live.unique_keys {
+            // Staged rows were selected for lacking the table's key. After the insert, only
+            // deferrable keys are unchecked.
             if key.name == table.live.key.name && moment == Moment::Staged
                 || !key.is_deferrable && moment == Moment::Inserted
             {

@@ -1,4 +1,6 @@
-//! Implements `RowRestorer` with the modules beside this one.
+//! Implements `RowRestorer`, which adds the rows of a backup that the live tables lack. The rows
+//! are first staged in temporary tables and checked, and then inserted in one transaction. The
+//! `writer` is a temporary login with the rights of the tables' owners: see [`delegate`].
 
 use super::{
     super::{
@@ -223,6 +225,7 @@ impl Comparison {
             }
             let staged = table.counts.missing;
             table.insert(&self.writer).await?;
+            // A client has taken a staged row's key, so its children would get another parent.
             if table.counts.missing < staged && parents.contains(&table.live.root) {
                 return Err(parent_key_taken(&name));
             }

@@ -108,7 +108,7 @@ pub(super) struct ForeignKey {
     /// The OID of that table, or of the table that it is a partition of.
     pub parent_root: u32,
     pub parent_owner: String,
-    /// Whether a delegate can have the rights of that owner, which a lock on a row needs.
+    /// Whether the restore's login can have the rights of that owner, which a lock on a row needs.
     pub is_lockable: bool,
     pub has_forced_policies: bool,
     pub is_match_full: bool,

@@ -1,4 +1,6 @@
-//! Compares the live parents of the missing rows with the backup's rows of the same keys.
+//! Compares the live parents of the missing rows with the backup's rows of the same keys. The key
+//! of a deleted parent may have been reused, and a restored row must not be attached to that new
+//! row.
 
 use super::{
     super::{
@@ -32,7 +34,8 @@ WHERE attrelid = $1
     AND atttypid IN ('timestamp'::regtype, 'timestamptz'::regtype)
     AND (attname ~* '^created' OR pg_get_expr(adbin, adrelid) ~* '^(now\(|current_timestamp|localtimestamp|clock_timestamp)')";
 
-/// The sessions of a comparison. Only `writer` and `reader` may read users' tables.
+/// The sessions of a comparison. `cluster` and `backup` are the administrator's, and read only
+/// catalogues. `writer` in the cluster and `reader` in the backup are unprivileged, and read rows.
 pub(super) struct ParentCheck<'a> {
     pub cluster: &'a Session,
     pub writer: &'a Session,

@@ -37,7 +37,8 @@ WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped
 ORDER BY a.attnum";
 
 /// Selects the table's properties. `hooks` are the triggers and rules for inserts, with the
-/// sessions in which they fire: `O` is ordinary ones, `R` those of replicas, and `A` all.
+/// sessions in which they fire: `O` is ordinary ones, `R` those of replicas, and `A` all. The flag
+/// 4 of `tgtype` and the `ev_type` 3 stand for `INSERT`.
 const PROPERTIES: &str = "
 , hooks (name, enabled) AS (
     SELECT format('trigger %I', tgname), tgenabled

@@ -1,8 +1,8 @@
 //! Computes the statements that give the cluster's objects the wanted owners and privileges.
 //!
 //! The administrator runs them, so they name only objects from the cluster's own catalogue, and
-//! privileges that it knows. On an object of an extension or a superuser, they take privileges only
-//! from `PUBLIC`, and pass on only what the cluster's user may do itself.
+//! privileges that it knows. On a *foreign* object, which belongs to an extension or a superuser,
+//! they take privileges only from `PUBLIC`, and pass on only what the cluster's user may do itself.
 
 use super::{
     super::login,
@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// the privileges, and revoking one on a table also revokes it on the columns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Step {
+    /// Changes of owners, and the grants that must precede the revocations.
     Owner,
     Revoke,
     Grant,
@@ -63,7 +64,7 @@ fn without_repeats(grants: &BTreeSet<Grant>) -> BTreeSet<Grant> {
 type Difference = (Step, bool, Grant);
 
 impl Comparison<'_> {
-    /// Objects that only one side has are left out.
+    /// Returns the changes that lead to `wanted`. Objects that only one side has are left out.
     pub fn changes(&self, wanted: &Rights) -> Vec<Change> {
         let by_key: BTreeMap<_, _> = wanted
             .objects
@@ -76,6 +77,7 @@ impl Comparison<'_> {
         groups.sort_by_key(|objects| objects.kind == "sequence");
         let mut changes = vec![];
         for present in groups {
+            // The differences from each wanted group, computed once for all names in both groups.
             let mut known: BTreeMap<usize, Vec<Difference>> = BTreeMap::new();
             for name in &present.names {
                 let Some(&index) = by_key.get(&key(present, name)) else { continue };
@@ -166,6 +168,7 @@ impl Comparison<'_> {
             || is_managed && grant.privilege == "CREATE"
     }
 
+    /// Like [`Self::differences`], within the limits that the header gives for foreign objects.
     fn foreign_differences(
         &self,
         owner: &str,

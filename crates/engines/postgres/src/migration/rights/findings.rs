@@ -28,6 +28,7 @@ fn warning<T: AsRef<str>>(
     list_names(names).map(|names| MigrationCheck::warning(NAME, format!("{finding}: {names}"), fix))
 }
 
+/// Lists the roles that the migration creates, and the objects that keep such an owner.
 fn created(plan: &Plan) -> Vec<MigrationCheck> {
     let mut groups: BTreeMap<&str, Vec<&String>> = BTreeMap::new();
     for (name, _) in plan.roles().filter(|(name, _)| plan.is_new(name)) {
@@ -67,6 +68,7 @@ fn created(plan: &Plan) -> Vec<MigrationCheck> {
     checks
 }
 
+/// Lists the consequences of the cluster's user taking the place of other roles.
 fn changed_owners(plan: &Plan) -> Vec<MigrationCheck> {
     let user = plan.user();
     let named = plan.named_roles();
@@ -122,6 +124,7 @@ fn changed_owners(plan: &Plan) -> Vec<MigrationCheck> {
     checks
 }
 
+/// Warns about what kept roles can no longer do in the cluster.
 fn lost(plan: &Plan) -> Vec<MigrationCheck> {
     let attributes = [
         (
@@ -161,6 +164,7 @@ fn lost(plan: &Plan) -> Vec<MigrationCheck> {
     checks
 }
 
+/// Warns about roles that can do more in the cluster than at the source.
 fn gained(plan: &Plan) -> Vec<MigrationCheck> {
     let user = plan.user();
     let wanted = plan.memberships();

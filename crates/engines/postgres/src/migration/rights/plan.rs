@@ -39,7 +39,8 @@ pub(crate) struct Plan {
     /// The roles that are members of one that becomes the cluster's user. That user cannot be
     /// their member too, so it gets their objects.
     pub members_of_user: Names,
-    /// The roles that the cluster had before the migration, each with whether it is assumable.
+    /// The roles that the cluster had before the migration, each with whether the cluster's user
+    /// may act as it. Only then can it own migrated objects.
     pub existing: BTreeMap<String, bool>,
 }
 
@@ -77,6 +78,7 @@ impl Plan {
         &self.cluster.user
     }
 
+    /// Whether the cluster's user takes the place of this role of the source.
     pub fn becomes_user(&self, name: &str) -> bool {
         name == self.source.user
             || name == self.user()
@@ -88,6 +90,7 @@ impl Plan {
         name != PUBLIC && !name.starts_with("pg_") && !is_internal(name) && !self.becomes_user(name)
     }
 
+    /// Whether the cluster lacked the role before the migration.
     pub fn is_new(&self, name: &str) -> bool {
         !self.existing.contains_key(name)
     }
@@ -202,8 +205,9 @@ impl Plan {
                 .any(|owner| owner != name && !groups.contains(&owner))
     }
 
-    /// Whether the objects could do more with another owner. A view whose owner cannot read its
-    /// tables had an owner with more rights than are known, and only policies could limit those.
+    /// Whether these views or functions, which run with their owner's rights, could do more if the
+    /// cluster's user owned them. If a view's owner seems unable to read its tables, that owner had
+    /// rights that are not known here, and counts as restricted only if there are policies.
     pub fn depends_on_owner(&self, objects: &Objects) -> bool {
         objects.runs_as_owner
             && !objects.in_extension
@@ -211,7 +215,8 @@ impl Plan {
             && self.is_restricted(&objects.owner)
     }
 
-    /// The roles that are kept even without `with_roles`.
+    /// The roles that are kept even without `with_roles`, as their views and functions would gain
+    /// rights under another owner.
     fn restricted_owners(&self) -> Names {
         let owners = self
             .objects()
@@ -326,6 +331,7 @@ impl Plan {
         self.with_roles || !self.kept.is_empty() || objects.in_extension || is_usual
     }
 
+    /// Returns the objects with the owner and grants that they should have in the cluster.
     fn map_objects(&self, objects: &Objects) -> Objects {
         let owner = if objects.kind == DATABASE { self.user() } else { self.owner(&objects.owner) };
         // What a cluster of Mainstay has revoked from its readers stays revoked. Elsewhere, the

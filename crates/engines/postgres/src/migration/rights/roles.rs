@@ -56,7 +56,8 @@ fn pending(node: &Node, present: &Rights) -> Vec<String> {
 }
 
 /// Drops the roles that the migration has created, except those that the plan needs. One that
-/// somebody has used in another database meanwhile stays.
+/// somebody has used in another database meanwhile stays. Returns whether any was unneeded, in
+/// which case `present` is out of date.
 pub(super) async fn drop_pending(
     admin: &Session,
     node: &Node,

@@ -149,7 +149,8 @@ impl Grant {
         self.grantee == role && is_reading && self.column.is_none()
     }
 
-    /// Whether it is the grant with which Mainstay marks what was revoked from its readers.
+    /// Whether it is a *mark*: a grant to `pg_read_all_data`, which can read everything anyway. It
+    /// tells Mainstay's maintenance not to grant the object to [`READ_DATA_ROLE`] again.
     pub fn is_mark(&self) -> bool {
         self.lets_read(PG_READ_ALL_DATA)
     }

@@ -35,7 +35,7 @@ const SHARE_SCHEMAS: &str = "DO $$ DECLARE shared pg_catalog.regnamespace; BEGIN
     LOOP EXECUTE pg_catalog.format('GRANT ALL ON SCHEMA %s TO {owners}', shared); END LOOP;
 END $$";
 
-/// Lets them read every table, as the owner of a materialized view may have done through a
+/// Lets `{owners}` read every table, as the owner of a materialized view may have done through a
 /// membership that the dump lacks.
 const SHARE_TABLES: &str = "DO $$ DECLARE shared pg_catalog.regclass; BEGIN
     FOR shared IN SELECT oid FROM pg_catalog.pg_class WHERE relkind IN ('r', 'p', 'v', 'm', 'f') AND pg_catalog.pg_has_role(relowner, 'USAGE')
@@ -215,7 +215,7 @@ impl<'a> Accounts<'a> {
         if tokens.is_empty() && !statement.is_grant_or_revoke() {
             return Ok(None);
         }
-        // Without its roles, the dump's mappings would be lost with them.
+        // If the dump's roles stay behind, their user mappings go to the cluster's user.
         let is_for_user = statement.is_user_mapping() && !self.node.migration.with_roles;
         let mut names = vec![];
         for token in tokens {
@@ -308,7 +308,8 @@ impl<'a> Accounts<'a> {
                 self.defined.get(&membership.member).is_none_or(|r| r.has("INHERIT"));
             rights.memberships.push(membership);
         }
-        // The dump has a role of its own with the name of the cluster's user.
+        // The dump has a role of its own with the name of the cluster's user. With no user named,
+        // the plan does not mistake that role for the one that ran the migration.
         if self.named.contains(user)
             && self.memberships.iter().all(|m| m.member != user)
             && !self.owners.is_empty()
@@ -350,8 +351,8 @@ impl<'a> Accounts<'a> {
     }
 }
 
-/// Connects as the administrator. The dump's transaction waits for this session, so this one must not
-/// wait for ever for a lock of that.
+/// Connects as the administrator. The dump's transaction waits for this session, so the session
+/// must not wait for ever for a lock that the transaction holds.
 async fn connect(node: &Node) -> Result<Session> {
     let admin = connect_target(node).await?;
     admin.batch_execute("SET lock_timeout = '30s'").await.map_err(sql(ACTION))?;
