@@ -1,7 +1,7 @@
 //! Reads the sequences, routines, views and events that come with a whole database.
 //!
-//! These cannot have staging names, because other objects name them. So a [`Record`] table gets
-//! the `DROP` statement of each one before it is created, which lets a failed copy be undone. A last
+//! These cannot have staging names, because other objects name them. So a [`Record`] table gets the
+//! `DROP` statement of each one before it is created, which lets a failed copy be undone. A last
 //! row shows that all objects were tried.
 
 use super::{ACTION, definition::unquoted_offsets, qualified_name, rows::backup_read_error};
