@@ -92,6 +92,8 @@ impl MultiPrimary for RabbitMq {
             .iter()
             .filter(|name| nodes.contains_key(*name))
         {
+            // The node has not started yet, so its files are written first: the tool needs the
+            // Erlang cookie among them.
             node.put_files(self.service(&self.prepare_start(node).await?).files).await?;
             run_cli(node, "rabbitmqctl", &joins, &["forget_cluster_node", name]).await?;
         }

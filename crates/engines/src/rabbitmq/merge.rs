@@ -37,7 +37,8 @@ const PROGRAM: &str = include_str!("merge.erl");
 const RUN_PROGRAM: &str = "\
     {ok, M, Code} = compile:file(\"mainstay_merge\", [binary, report_errors]), \
     {module, M} = code:load_binary(M, \"mainstay_merge\", Code), M:main(Code).";
-/// The flags of a served node that still matter without clients. `merge.erl` adds the port.
+/// The Erlang flags of an ordinary node that a temporary node without clients needs too.
+/// `merge.erl` adds the port.
 const ERLANG_FLAGS: &str = "\
     -boot start_sasl +W w +pc unicode +P 1048576 +t 5000000 +Q 65536 +zdbbl 128000 +sbwt none \
     +sbwtdcpu none +sbwtdio none -syslog logger [] -syslog syslog_error_logger false \

@@ -60,6 +60,7 @@ fn user_definition(account: &DbAccount, login: &str) -> Value {
     let user = &account.user;
     let mut tags = vec![MANAGED_TAG.to_string()];
     tags.extend(user.databases.is_empty().then(|| unlimited_tag(user.access)));
+    // RabbitMQ reads -1 as no limit.
     let limit = user.connection_limit.map_or(-1, i64::from);
     let mut definition =
         json!({ "name": login, "tags": tags, "limits": { MAX_CONNECTIONS: limit } });

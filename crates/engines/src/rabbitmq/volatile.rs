@@ -18,10 +18,10 @@ use mainstay_model::Error;
 use serde::Deserialize;
 use serde_json::Value;
 
-/// Prints the lengths of all queues as JSON in Base64, which no terminal encoding changes. The
-/// management API has only statistics, which lack the messages of the last seconds. So does `info`
-/// for a quorum queue, and `stat` lacks unacknowledged messages. A queue that does not answer has no
-/// length.
+/// An Erlang expression that prints the lengths of all queues as JSON, in Base64 so that no
+/// terminal encoding changes it. The management API has only statistics, which lack the messages of
+/// the last seconds. So does `info` for a quorum queue, and `stat` lacks unacknowledged messages,
+/// so the larger of both counts. A queue that does not answer has no length.
 const LENGTHS: &str = "
     Count = fun(Q) ->
         try
@@ -66,7 +66,8 @@ impl VolatileData for RabbitMq {
         let own_name = Member::read(node).await?.name(node);
         let is_stop = disruption == Disruption::Stop;
         let mut queues = current_queues(&management_api(node)).await?;
-        // An exclusive queue ends with its connection in any case.
+        // An exclusive queue ends with its connection in any case. A stop affects only the classic
+        // queues on this node.
         queues.retain(|queue| {
             queue["exclusive"] != true
                 && database.is_none_or(|wanted| queue["vhost"] == wanted)

@@ -25,11 +25,12 @@ impl ImportedSequence {
     /// Returns a query for the furthest number in a column, as text. `value` is the expression for
     /// the column's number, and `highest` the maximum of its type.
     ///
-    /// Numbers that no other can follow are left out. Such a row is a placeholder, and advancing to
-    /// it would use up the sequence.
+    /// Numbers so close to the end of the range that the sequence could give none after them are
+    /// left out. Such a row is a placeholder, and advancing to it would use up the sequence.
     pub fn furthest_query(&self, table: &str, value: &str, highest: Option<i128>) -> String {
         let max = highest.map_or(self.max, |highest| self.max.min(highest));
         let min = highest.map_or(self.min, |highest| self.min.max(-highest - 1));
+        // `reaching` adds less than one step, and the next number needs one more.
         let margin = 2 * self.step.abs() - 1;
         let (function, from, to) =
             if self.step > 0 { ("max", min, max - margin) } else { ("min", min + margin, max) };
@@ -49,8 +50,9 @@ impl ImportedSequence {
         (used - self.next) * self.step.signum() >= 0
     }
 
-    /// Returns the first of the sequence's own numbers that is not before `used`. Sequences with a
-    /// larger increment may share a table by their remainders, so those are kept.
+    /// Returns the first number at or after `used` that the sequence reaches in whole steps.
+    /// Several sequences with an increment above 1 may share a table by their remainders, so each
+    /// has to keep its remainder.
     pub fn reaching(&self, used: i128) -> i128 {
         let direction = self.step.signum();
         used + direction * ((self.next - used) * direction).rem_euclid(self.step.abs())

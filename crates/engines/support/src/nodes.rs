@@ -1,5 +1,8 @@
 //! Helpers for any engine that need no connection to the server, such as a node's process state and
 //! derived secrets.
+//!
+//! An instance is a process of the engine. The *served* instance is the one that clients reach. An
+//! *isolated* one is temporary, and only the agent can connect to it.
 
 use aws_lc_rs::hmac;
 use mainstay_drivers::{

@@ -1,4 +1,5 @@
-//! Classifies the statements of a user's SQL script by their first words, to count their changes.
+//! Classifies the statements of a masking script by their first words, to count their changes. That
+//! is a user's SQL script which anonymizes restored data before clients can connect.
 
 use mainstay_drivers::{Result, script::RowChange};
 use mainstay_model::{Error, ErrorCode};
@@ -98,7 +99,8 @@ impl OpenTransaction {
     }
 
     /// Records a statement that has run and has written `rows` rows. Any statement that is not
-    /// known to be harmless counts as a change, since dropping a column masks it too.
+    /// known to be harmless counts as a change, because a script can also mask a column by dropping
+    /// it.
     pub fn record(&mut self, statement: &Statement, rows: u64) {
         match statement.keyword.as_str() {
             "COMMIT" | "END" => *self = OpenTransaction::default(),

@@ -52,8 +52,8 @@ fn path(node: &Node) -> PathBuf {
     node.paths.run.join("settings.json")
 }
 
-/// Returns the file that records the values of this start. It belongs among the files of the
-/// service.
+/// Returns the file that records the values of this start. The engine has to add it to the files
+/// that are written before its server starts.
 pub fn file(parameters: &[Parameter], node: &Node) -> FileSpec {
     let values: BTreeMap<_, _> = planned_values(parameters, node)
         .map(|(parameter, value)| (&parameter.name, value))

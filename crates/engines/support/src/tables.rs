@@ -1,5 +1,6 @@
-//! Resolves a table name that a user typed, and builds the errors for a copy whose name is taken or
-//! cannot be used.
+//! Helpers for restoring one table or database from a backup, as a *copy* in a live cluster. They
+//! resolve the name that a user typed, and build the errors for a name that is taken or cannot be
+//! used.
 
 pub mod missing_rows;
 pub mod parents;
@@ -155,7 +156,8 @@ pub fn table_busy() -> Error {
     Error::unavailable(ErrorCode::TableBusy, "a long transaction uses the table that is replaced")
 }
 
-/// The note for a copy with another name, which has none of these `objects` on purpose.
+/// The note for a table that was restored under another name. `objects` are those that were left
+/// out on purpose, because they could affect live tables.
 pub fn unlinked_note(objects: &[String]) -> Option<String> {
     (!objects.is_empty()).then(|| {
         format!(

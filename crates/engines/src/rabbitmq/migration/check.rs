@@ -108,14 +108,14 @@ async fn read_source(
     };
     let definitions = source.definitions().await.map_err(failed_check)?;
     // Older brokers export the tags as one string, and newer ones as a list.
-    let is_stored = |user: &Value| {
+    let is_login_as_administrator = |user: &Value| {
         let tags = &user["tags"];
         user["name"] == login.user.as_str()
             && (contains_name(tags, "administrator") || text(tags).contains("administrator"))
     };
     // The shovels log in as a temporary user, which only RabbitMQ's internal authentication backend
     // can hold.
-    if !elements(&definitions["users"]).any(is_stored) {
+    if !elements(&definitions["users"]).any(is_login_as_administrator) {
         let finding = format!(
             "the source itself does not store the administrator {}",
             sanitize_server_message(&login.user)

@@ -1,7 +1,8 @@
 //! Implements `Migrator` for RabbitMQ. A broker cannot be made read-only, so the comparison checks
 //! that nobody uses the source.
 //!
-//! A mark is the JSON list of the source's nonempty queues and their lengths, from before the copy.
+//! The *mark* that `stop_writes` returns, and that the later steps get, is the JSON list of the
+//! source's nonempty queues and their lengths before the copy.
 
 use super::{
     check,
@@ -52,7 +53,8 @@ impl Migrator for RabbitMq {
         })
     }
 
-    /// Stops nothing. It waits until all queues have reported their lengths, and returns the mark.
+    /// Stops nothing, as a broker cannot be made read-only. It waits until all queues have reported
+    /// their lengths, and returns the mark.
     async fn stop_writes(&self, node: &Node, source: &SourceDatabase) -> Result<String> {
         sleep(REPORT_DELAY).await;
         let source_queues = Source::new(node, source)?.queues().await?;

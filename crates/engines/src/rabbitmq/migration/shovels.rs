@@ -39,7 +39,7 @@ const ACTION: &str = "moving messages";
 const MAX_SHOVELS: usize = 16;
 /// An interruption duplicates at most this many messages of a queue.
 const PREFETCH: u32 = 100;
-/// How long the number of messages at the source may fail to reach a new low.
+/// The move fails if the number of messages at the source does not fall for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time after which the statistics have a queue's size. A queue reports it every five seconds,
 /// and the statistics collect it as often.

@@ -1,10 +1,13 @@
-//! The refusals and notes about the rows that live tables lack, which all SQL engines share.
+//! The errors and notes that all SQL engines share for a restore of missing rows. Such a restore
+//! adds to live tables the rows that only a backup has, and changes no existing row.
+//!
+//! A *parent* is the row that a foreign key refers to. The user *names* the tables to restore.
 
 use mainstay_model::{Error, ErrorCode, error::sanitize, text::pluralize};
 
 const BY_HAND: &str = "restore the table under another name, and copy the rows with SQL";
 
-/// The error for a table that cannot get missing rows, whichever these are.
+/// The error for a table to which no missing rows can be added at all.
 pub fn unsuitable_table(table: &str, reason: &str) -> Error {
     let message = format!("missing rows cannot be added to {}: {reason}", sanitize(table));
     Error::conflict(ErrorCode::NoExtract, message).with_field("tables").with_hint(BY_HAND)
