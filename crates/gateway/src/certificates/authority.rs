@@ -139,6 +139,8 @@ impl Authority {
     /// certificate.
     pub fn sign_node(&self, names: &[String], now: Time) -> Result<(Secret, Time)> {
         let key = KeyPair::generate().map_err(Error::internal)?;
+        // Mainstay's own clients trust no certificate with the marker name, so the engine cannot
+        // pose as the API.
         let marked: Vec<String> =
             names.iter().cloned().chain([NODE_MARKER_NAME.to_string()]).collect();
         let mut params = CertificateParams::new(marked).map_err(Error::internal)?;

@@ -219,6 +219,7 @@ impl Identity {
             .with_client_cert_verifier(clients.map_err(io::Error::other)?)
             .with_single_cert(chain, key);
         let mut config = config.map_err(io::Error::other)?;
+        // Each connection has its own configuration, so no session could be resumed.
         config.send_tls13_tickets = 0;
         set_tcp_options(&stream);
         let stream = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(Arc::new(config)).accept(stream))

@@ -1,4 +1,7 @@
 //! The agent's side of the control socket.
+//!
+//! A *gate* is a deadline until which connections to a node pass; it enforces the lease of a
+//! primary. A *draining* gateway was replaced by a newer one, and only keeps its open connections.
 
 use super::protocol::{self, Call, ControlResult, Description, MAX_REPLY_BYTES};
 use mainstay_model::{

@@ -25,11 +25,14 @@ use tokio::{sync::MutexGuard, time::timeout};
 
 /// The oldest draining gateway is killed when there are more than this.
 const MAX_DRAINING: usize = 3;
-/// This is short because a lease renewal waits for the answer.
+/// How long a change of the gates, which enforce the leases of primaries, may take. It is short
+/// because a lease renewal waits for the answer.
 const GATES_TIMEOUT: Duration = Duration::from_secs(1);
-/// This is longer than a gateway waits for its sessions to end or to reconnect.
+/// How long any other call may take. It is longer than a gateway waits for its sessions to end or
+/// to reconnect.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(6);
-/// This is longer than a pause, and shorter than the timeout of a call.
+/// How long a pause of sessions may take. It is above the limit of a pause, and below the timeout
+/// of a call.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(12);
 /// A killed process forwards no more bytes, so this only waits for its sockets to close.
 const KILL_TIMEOUT: Duration = Duration::from_millis(500);

@@ -28,9 +28,11 @@ use std::{
 };
 use tokio::{io::BufReader, net::UnixStream, time::timeout};
 
-/// Calls, including lease renewals, are blocked for at most this long.
+/// How long the new gateway may take to get ready. Calls, including lease renewals, are blocked
+/// meanwhile.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The serving gateway first saves its logs and waits for running calls.
+/// How long the new gateway waits for the whole hand-over. The serving one first saves its logs and
+/// waits for running calls.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The state of the serving gateway. These file descriptors are sent before it: the control socket,
@@ -59,7 +61,8 @@ enum Step {
     Go,
 }
 
-/// The sockets that a replaced gateway keeps while it drains.
+/// The sockets that a replaced gateway keeps while it drains, that is, while it serves its
+/// remaining connections.
 pub(super) struct DrainHandles {
     pub(super) socket: Socket,
     /// This connection closes when no serving gateway is left.
@@ -85,7 +88,8 @@ pub(super) async fn transfer_to(
             READY_TIMEOUT.as_secs()
         ))
     })??;
-    // From `Go` on, only the successor may save gates and freeze nodes.
+    // From `Go` on, only the successor may save the gates, and freeze a node whose lease has
+    // expired.
     hub.network.gates.set_passive(true).await;
     if let Err(e) = protocol::send(&mut successor, Step::Go).await {
         hub.network.gates.set_passive(false).await;

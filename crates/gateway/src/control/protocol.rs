@@ -17,7 +17,8 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWr
 
 /// The version of the messages' format. Both sides must have the same one.
 pub(crate) const VERSION: u32 = 1;
-/// The reply to a ping. An agent of 0.4.0 takes a gateway with a lower number for outdated.
+/// The reply to a ping. It is kept for agents of 0.4.0, which take a gateway with a lower number
+/// for outdated.
 pub(crate) const REVISION: u32 = 2;
 /// A full allow-list with long notes is about 1 MiB.
 pub(crate) const MAX_REQUEST_BYTES: u64 = 4 << 20;

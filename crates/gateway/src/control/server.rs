@@ -142,6 +142,7 @@ impl Server {
         let mut idle_checks = 0;
         while idle_checks < 2 {
             sleep(DRAINED_CHECK_INTERVAL).await;
+            // The lock is free if no call is running.
             let is_idle =
                 self.hub.network.threads.connections() == 0 && self.calls.try_write().is_ok();
             idle_checks = if is_idle { idle_checks + 1 } else { 0 };

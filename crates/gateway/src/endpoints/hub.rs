@@ -1,4 +1,7 @@
 //! All clusters of this gateway, and the order in which changes to them happen.
+//!
+//! A gateway that a newer one has replaced is *draining*: it keeps its open connections, but
+//! listens nowhere and writes no files.
 
 use super::listeners::Listeners;
 use crate::{

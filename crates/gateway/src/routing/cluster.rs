@@ -1,7 +1,9 @@
 //! The gateway's state for one cluster: its current policy and its connection counters.
 //!
-//! A *policy* is the active route. A *pause* moves sessions to a new primary. The *epoch* grows
-//! whenever the primary may have become another process, so that older cursors can be recognized.
+//! A *policy* is the active route. A *pause* moves sessions to a new primary. A route can *hold*
+//! new connections, which then wait for a target. The *epoch* grows whenever the primary may have
+//! become another process, so that the cursors of an earlier one, such as those of `SCAN` in Redis,
+//! can be recognized.
 
 use super::{
     connection_log::ConnectionLog,
@@ -69,13 +71,14 @@ pub(crate) struct Cluster {
     login_reader: std::sync::OnceLock<Option<LoginReader>>,
     /// See [`SessionTracker::connected`].
     epoch: AtomicU64,
-    /// The last target of read-write sessions, except a hold that they outlive.
+    /// The last read-write target other than `Hold`. A change of it ends the epoch.
     primary: Mutex<RouteTarget>,
     /// The counts of the last pause.
     move_counts: Mutex<Option<Arc<MoveCounts>>>,
 }
 
-/// This keeps a client that retries from filling the log.
+/// The least time between two warnings of failed handshakes, so that a client that retries does not
+/// fill the log.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// With more client addresses than this, the status no longer lists them.
 const MAX_PEERS: usize = 1_000;

@@ -15,7 +15,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// The TLS flag is within this many bytes.
+/// The bit with which a client announces TLS, as in MySQL, is within this many bytes.
 const PEEKED_BYTES: usize = 64;
 
 pub(super) enum SessionOpening {

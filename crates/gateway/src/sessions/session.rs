@@ -3,6 +3,9 @@
 //! A session has two stages: connecting to a backend, which may mean waiting for one, and
 //! forwarding bytes. Both first check whether the route has changed, so that no byte passes under a
 //! replaced route.
+//!
+//! A session whose wire protocol is *tracked*, so that it can move to another node, uses these
+//! stages through `tracked_session`.
 
 use super::{
     cancel_request::{CancelTargets, broadcast, forward_first_message, peek_cancel_request},
@@ -61,7 +64,8 @@ pub(super) struct Session {
     pub(super) policy: Arc<Policy>,
 }
 
-/// The session ends with a reset.
+/// The error that ends a session with a TCP reset, for example because its route no longer allows
+/// it.
 pub(super) struct SessionReset;
 
 /// The client's end of a session.
@@ -259,7 +263,7 @@ impl Session {
     }
 
     /// Runs `work` while the session to `target` stays allowed. Returns `None` if the route changed
-    /// first and still admits the session.
+    /// first and still admits the session. Fails if it does not, or if the node loses its lease.
     pub(super) async fn run_guarded<T>(
         &mut self,
         target: &SocketAddress,

@@ -70,8 +70,9 @@ impl Threads {
 /// database that has sent it, which costs a busy host an eighth of its queries.
 fn stop_preempting() {
     let Ok(nice) = getpriority_process(None) else { return };
-    // The library sets the policy and then a nice value. It fails at the highest one without root,
-    // and with root that one can be undone.
+    // The library sets the policy, and then the nice value of the given priority. Without root, the
+    // highest priority is refused, so only the policy changes and the error is expected. With root,
+    // the next call restores the nice value.
     let _ = set_thread_priority_and_policy(thread_native_id(), ThreadPriority::Max, BATCH);
     let _ = setpriority_process(None, nice);
 }

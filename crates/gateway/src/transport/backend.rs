@@ -1,4 +1,6 @@
 //! A session's connection to its node, on this host or through a tunnel.
+//!
+//! A node's *gate* lets connections pass only while the node has its lease as the primary.
 
 use super::{
     login_watch::LoginWatch,

@@ -47,7 +47,8 @@ pub fn boot_time() -> u64 {
     now.tv_sec.unsigned_abs() * 1000 + now.tv_nsec.unsigned_abs() / 1_000_000
 }
 
-/// The file has each gate as a closed one, so a renewal alone does not change it.
+/// Returns the gates as the file stores them: closed, with a deadline of 0. So a lease renewal
+/// alone does not change the file.
 fn as_saved(gates: &[LeaseGate]) -> Vec<LeaseGate> {
     gates.iter().map(|gate| LeaseGate { until: 0, ..*gate }).collect()
 }
@@ -64,7 +65,8 @@ pub(crate) struct Gates {
     /// The earliest deadline of each address, in [`boot_time`]. A deadline of 0 has passed, so its
     /// gate is closed.
     until: Mutex<HashMap<SocketAddr, watch::Sender<u64>>>,
-    /// Nodes that may be frozen. Their processes are unknown if that was before a restart.
+    /// The nodes that may be frozen, with their stopped processes. `None` means that an earlier
+    /// gateway may have frozen the node, so its processes are unknown.
     frozen: Mutex<BTreeMap<SocketAddr, Option<Processes>>>,
     /// When the first gateway of this series of hand-overs started, in [`boot_time`].
     started: AtomicU64,
@@ -297,8 +299,9 @@ impl Gates {
         self.until.lock().get(&address).is_none_or(|until| boot_time() < *until.borrow())
     }
 
-    /// Waits until the gate is closed. Poll this before forwarding any byte: it reads the clock
-    /// itself, because a timer fires late after the process was stopped.
+    /// Waits until the gate is closed, and then counts the caller as a closed connection. Poll this
+    /// before forwarding any byte: it reads the clock itself, because a timer fires late after the
+    /// process was stopped.
     pub(crate) async fn closed(&self, address: SocketAddr) {
         let mut gate = self
             .until

@@ -34,7 +34,9 @@ const MAX_REQUEST_BYTES: usize = 64;
 
 /// The meaning of a client's first bytes.
 enum FirstBytes<'a> {
+    /// The start of a TLS handshake.
     Record,
+    /// An engine's own request for encryption, such as PostgreSQL's `SSLRequest`.
     Request(&'a EncryptionRequest),
     Incomplete,
     Other,
