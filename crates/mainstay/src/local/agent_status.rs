@@ -25,8 +25,8 @@ fn data_dir_of(common: &Common) -> PathBuf {
     common.data_dir.clone().unwrap_or_else(data_dir::default_path)
 }
 
-/// Whether the data directory belongs to an agent, and no server was named. A standby that leads
-/// has joined too, but has a `server.json`.
+/// Whether the data directory belongs to an agent, and no server was named. A standby that runs the
+/// control plane has joined too, but has a `server.json`, in which the API records its address.
 pub fn applies(common: &Common) -> bool {
     !is_server_named(common)
         && membership::has_joined(&data_dir_of(common))

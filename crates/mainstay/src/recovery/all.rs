@@ -179,6 +179,7 @@ async fn continue_recovery(request: Request, storages: &dyn Storages) -> Result<
     let store = mainstay_recovery::open(&dir).await?;
     if !control_plane_key::was_recovered_with(&store, &request.kit.key).await? {
         store.close().await;
+        // The database exists, so this call fails with the usual error for a used directory.
         return staging::refuse_existing_installation(&dir)
             .and(Err(Error::internal("the database has vanished")));
     }
@@ -233,6 +234,7 @@ impl PlannedRecovery {
     /// `warnings`.
     async fn plan_clusters(&mut self) -> Result<()> {
         let mut hosts = store::hosts::all(&mut *self.store.read().await?).await?;
+        // This leaves out the first host, which this machine replaces.
         hosts.retain(|host| host.member.is_some());
         self.silent_hosts = new_machine::silent_hosts(hosts.clone()).await;
         // A node of the first host is lost if its data is not on this machine. Any other node is
@@ -377,8 +379,8 @@ impl PlannedRecovery {
             watcher,
         )
         .await;
-        // Mainstay backs itself up and stops even if the restores have failed. Their error is
-        // returned only after that.
+        // Mainstay backs itself up to every storage, and stops, even if the restores have failed.
+        // Their error is returned only after that.
         let backed_up =
             self_backup::check(&server.app, &self.data_dir.join(SELF_BACKUP_DIR), &mut None, true)
                 .await;

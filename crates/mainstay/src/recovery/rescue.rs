@@ -1,9 +1,10 @@
 //! `mainstay control-plane rescue`: makes this host's node of the system cluster the installation's
-//! database, after that cluster has lost too many hosts to serve.
+//! database, after that cluster has lost too many hosts to serve. The *system cluster* holds
+//! Mainstay's own database while high availability is on.
 //!
 //! The node may lack the last changes. So its copy is treated like a backup of Mainstay itself: it
-//! is compared with the storages, its operations fail, and its claim replaces the control plane of
-//! the other hosts if they return.
+//! is compared with the storages, its operations fail, and it gets a higher rank (*claim*) than the
+//! control plane of the other hosts, which steps down if they return.
 
 use super::{new_machine, storages::open_storages};
 use crate::server::{
@@ -111,7 +112,8 @@ async fn require_database_down(url: &Secret, failover: Duration) -> Result<()> {
     Err(Error::conflict(ErrorCode::NotAllowed, why))
 }
 
-/// It can be repeated until the configuration is saved, which makes this host's Mainstay restart.
+/// Copies this host's node to a SQLite file, and makes this host the first one. It can be repeated
+/// until the configuration is saved, which makes this host's Mainstay restart.
 async fn rescue(
     agent: &AgentClient,
     control_plane: ControlPlaneConfig,
@@ -134,6 +136,7 @@ async fn rescue(
     become_first(&file.store, &own.host, (&own.name, &public_key), now()).await?;
     let data_as_of = lease::last_report(&mut *file.store.read().await?).await?;
     let mut others = store::hosts::all(&mut *file.store.read().await?).await?;
+    // This leaves out the first host, which is now this one.
     others.retain(|host| host.member.is_some());
     note("comparing it with the storages");
     let (warnings, silent_hosts) =

@@ -12,7 +12,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Holds Mainstay's own backup until it is published. It has keys, so it is deleted in any case.
+/// A directory that holds Mainstay's own backup until [`publish`] moves it into place. The backup
+/// contains secret keys, so the directory is deleted on drop in any case.
 pub(super) struct Staging {
     pub data_dir: PathBuf,
     scratch: PathBuf,

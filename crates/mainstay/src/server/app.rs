@@ -91,6 +91,8 @@ pub(super) async fn open_app(
         config.host_listen_address,
     )
     .await?;
+    // A claim is the rank of this control plane, by which it notices that another one has replaced
+    // it.
     hosts::claims::enforce_stored_claim(&app, served_agent.claims.clone()).await?;
     Ok(app)
 }

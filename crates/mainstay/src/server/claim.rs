@@ -34,8 +34,9 @@ pub(super) async fn settle(
     {
         app.leadership.step_down(ReplacementCause::CloneOf { address });
     }
-    // A host decides once for each connection whether the caller is a control plane. A former
-    // standby has only a host's certificate.
+    // The certificate comes before the first call to other hosts: they decide once for each
+    // connection whether the caller is a control plane, and a former standby has only a host's
+    // certificate.
     network::renew_certificate(data_dir, &first);
     claims::claim_or_step_down(app).await?;
     if missing_address.is_some() {
@@ -58,8 +59,9 @@ pub(super) async fn settle(
     }
 }
 
-/// Records the replacement and cuts this host off from the others. Without the marker file, the
-/// agent has already started failover, so this only writes the marker and asks for a restart.
+/// Records the replacement and cuts this host off from the others. A marker file keeps the agent
+/// out of failover from its start on. If the file does not exist yet, the agent already takes part,
+/// so this only writes the file and asks for a restart.
 async fn step_down(
     app: &App,
     replaced: &ReplacementCause,

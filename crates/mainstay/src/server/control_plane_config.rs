@@ -2,8 +2,9 @@
 //! in PostgreSQL. The first host creates them and gives them to its standbys.
 //!
 //! The *origin* is the host on which `mainstay up --store-file` or `control-plane ha on` created
-//! them. Its flags also apply while a standby leads. If the database returns to a file on another
-//! host, that host keeps the settings, as it has neither the flags nor the key.
+//! these settings. Its flags also apply while a standby leads. If the database returns to a SQLite
+//! file on another host, that host keeps the settings, as it has neither the origin's flags nor its
+//! key file. The *system cluster* is the cluster that `ha on` creates for the database.
 
 use super::{config::Config, data_dir, membership, now, tls};
 use mainstay_agent::{DATABASE_FILE, STANDBY_FILE};
@@ -69,8 +70,8 @@ pub struct SharedConfig {
     etcd: Option<(Vec<String>, EtcdLogin)>,
 }
 
-/// The file with the term that this host began last. A clone of the machine has it too, so every
-/// start begins a new term.
+/// The file with the number of the last term, or period as the leader, that this host began. A
+/// clone of the machine has the same file, so every start begins a new term.
 pub(super) fn term_file(data_dir: &Path) -> PathBuf {
     data_dir.join("agent/term")
 }
@@ -103,22 +104,23 @@ impl ControlPlaneConfig {
     /// URL moves the database to PostgreSQL. Returns `None` if this host neither has nor gets such
     /// a configuration.
     pub async fn prepare(config: &Config, data_dir: &Path) -> Result<Option<ControlPlaneConfig>> {
-        let mut given = config.store_file.as_deref().map(read_url).transpose()?;
+        let mut given_url = config.store_file.as_deref().map(read_url).transpose()?;
         let mut saved = ControlPlaneConfig::read(data_dir)?;
         if saved.take_if(|saved| saved.is_redundant(config)).is_some() {
-            // In this order, an interruption does not leave a mere agent.
+            // The membership file goes first. If an interruption left only that file, the host
+            // would start as an agent without a control plane.
             let _ = std::fs::remove_file(membership_file(data_dir));
             std::fs::remove_file(data_dir.join(STANDBY_FILE))?;
         }
-        if let (Some(control_plane), Some(url)) = (&saved, &given)
+        if let (Some(control_plane), Some(url)) = (&saved, &given_url)
             && control_plane.shared.url.as_ref().is_some_and(|current| current != url)
             && let Err(e) = require_status(url, DatabaseStatus::InUse).await
         {
             // This is not fatal, because the host's nodes need their agent.
             tracing::error!("{}; Mainstay goes on with the database that it had", e.message);
-            given = None;
+            given_url = None;
         }
-        let control_plane = match (saved, given) {
+        let control_plane = match (saved, given_url) {
             (None, None) => return Ok(None),
             // This is not fatal: the host may have been the first one once, and its nodes need
             // their agent.
@@ -138,11 +140,11 @@ impl ControlPlaneConfig {
                 saved.with_database(Some(url), None)?
             }
             // A standby keeps the origin's settings. Its own flags can change only the URL.
-            (Some(control_plane), None) if !control_plane.is_set_by(config) => {
+            (Some(control_plane), None) if !control_plane.uses_own_flags(config) => {
                 control_plane.put_file_aside(data_dir)?;
                 return Ok(Some(control_plane));
             }
-            (Some(control_plane), Some(url)) if !control_plane.is_set_by(config) => {
+            (Some(control_plane), Some(url)) if !control_plane.uses_own_flags(config) => {
                 let cluster = control_plane.shared.cluster.clone();
                 control_plane.with_database(Some(url), cluster)?
             }
@@ -182,7 +184,7 @@ impl ControlPlaneConfig {
 
     /// Whether the database is back in the origin's file, which needs no such configuration.
     fn is_redundant(&self, config: &Config) -> bool {
-        self.shared.url.is_none() && self.is_set_by(config)
+        self.shared.url.is_none() && self.uses_own_flags(config)
     }
 
     pub fn with_database(
@@ -197,7 +199,8 @@ impl ControlPlaneConfig {
         Ok(self)
     }
 
-    /// This host has the database in its file, and the storage `local`.
+    /// Returns the configuration in which this host has the database in its SQLite file, and the
+    /// storage `local` in `data_dir`.
     pub fn with_database_in_file(mut self, data_dir: &Path) -> Result<ControlPlaneConfig> {
         self.shared.home = Some((self.own.host.clone(), (data_dir.into(), self.own.name.clone())));
         self.with_database(None, None)
@@ -273,8 +276,9 @@ impl ControlPlaneConfig {
         (host != self.own.host).then_some(dir)
     }
 
-    /// Whether this process's flags apply in place of the shared ones.
-    fn is_set_by(&self, config: &Config) -> bool {
+    /// Whether this process's flags apply in place of the shared ones, which is so for `mainstay
+    /// up` on the origin.
+    fn uses_own_flags(&self, config: &Config) -> bool {
         self.shared.origin == self.own.host && !config.is_agent
     }
 
@@ -289,7 +293,7 @@ impl ControlPlaneConfig {
     pub fn lead(&self, config: Config, data_dir: &Path) -> Result<Config> {
         let shared = self.shared.clone();
         let address = self.own.address;
-        if self.is_set_by(&config) {
+        if self.uses_own_flags(&config) {
             return Ok(config);
         }
         data_dir::create_private(&tls::authority_dir(data_dir))?;
@@ -368,7 +372,7 @@ async fn copy_to_postgres(
     let first =
         become_first::copy_to_shared_store(&sqlite, &postgres, config.host_address, now()).await;
     tokio::join!(sqlite.close(), postgres.close());
-    // No term of a system cluster counts in this database.
+    // A term that this host began in a system cluster does not apply to this database.
     let _ = std::fs::remove_file(term_file(data_dir));
     first.inspect(|_| tracing::info!("Mainstay's database was copied to PostgreSQL"))
 }

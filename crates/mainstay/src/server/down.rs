@@ -14,8 +14,10 @@ use std::{path::Path, time::Duration};
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// With `hands_over`, replicas on other hosts first take over from the primaries here.
 pub(crate) async fn run(data_dir: &Path, stops_engines: bool, hands_over: bool) -> Result<()> {
     let data_dir = data_dir::resolve(data_dir)?;
+    // Orphans are databases that still run although their data directory was deleted or replaced.
     let orphans = orphans::find(&data_dir);
     let has_agent_dir = data_dir.join("agent").exists();
     if !has_agent_dir && orphans.is_empty() {

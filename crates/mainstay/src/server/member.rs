@@ -72,7 +72,8 @@ pub(crate) async fn join(args: Join, data_dir: &Path) -> Result<()> {
             .call(&verb)
             .await?;
     identity.install(&joined.chain)?;
-    // These files may belong to another installation. A standby gets them again.
+    // The standby's configuration and the rank of the last control plane may belong to another
+    // installation. If the host needs them, it gets them again.
     let _ = std::fs::remove_file(data_dir.join(mainstay_agent::STANDBY_FILE));
     let _ = std::fs::remove_file(data_dir.join(mainstay_agent::CLAIM_FILE));
     let membership = Membership {

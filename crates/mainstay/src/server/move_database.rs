@@ -1,5 +1,5 @@
-//! Moves Mainstay's own database between its file and the system cluster, when high availability is
-//! turned on or off.
+//! Moves Mainstay's own database when high availability is turned on or off: from its SQLite file
+//! to the *system cluster*, a PostgreSQL cluster on Mainstay's hosts, or back.
 //!
 //! The agent runs throughout the copy, so that no primary on this host loses its lease. Saving the
 //! configuration switches to the copy. Until then, a crash only repeats the move.
@@ -64,7 +64,9 @@ async fn copy<'a>(
     match due {
         Move::ToCluster { cluster, url } => {
             let target = Store::open(url.reveal(), control_plane.sealer()?).await?;
-            // Hosts remember their terms in an earlier cluster, which must not occur in this one.
+            // A term numbers the periods in which one host leads. Hosts may remember terms of an
+            // earlier system cluster, which must not occur again, so the first term is the present
+            // time in milliseconds.
             let term = app.now().micros() / 1000;
             let copied = database::copy_to_cluster(app, &target, term).await;
             target.close().await;
@@ -73,6 +75,7 @@ async fn copy<'a>(
         }
         Move::ToFile { is_home } => {
             let file = NewFile::create(data_dir, control_plane.sealer()?).await?;
+            // If the host that had the file was removed, the storage `local` moves here too.
             let new_local = (!is_home).then(|| data_dir::local_storage(data_dir));
             let copied = database::copy_to_file(app, &file.store, new_local.as_deref()).await?;
             file.publish().await?;
@@ -95,11 +98,12 @@ impl NewFile {
         Ok(NewFile { store, path })
     }
 
-    /// The file is ignored for as long as the configuration names a database in PostgreSQL.
+    /// Replaces the data directory's database file with this one. That file is ignored for as long
+    /// as the configuration names a database in PostgreSQL.
     pub(crate) async fn publish(self) -> Result<()> {
         let file = self.path.with_file_name(DATABASE_FILE);
         remove_with_journal(&file);
-        // This copy has no journal beside it, which a rename would leave behind.
+        // A rename would leave the journal behind, so the database is copied into a single file.
         let copied = self.store.copy_to(&file).await;
         self.store.close().await;
         remove_with_journal(&self.path);

@@ -3,7 +3,8 @@
 //! in the other role as after a crash, and databases and endpoints keep running.
 //!
 //! The host that leads holds a *lease*, a row in that database that it keeps renewing. Each time
-//! that a host takes the lease, a new *term* with a higher number begins.
+//! that a host takes the lease, a new *term* with a higher number begins. The database is either in
+//! the user's PostgreSQL or in the *system cluster*, which Mainstay runs itself.
 
 use super::{
     config::Config,
@@ -24,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The variable that passes a term and its start time to this process across its restart.
 const TERM_VARIABLE: &str = "MAINSTAY_TERM_BEGUN";
-/// The lease in a database that is not in the system cluster.
+/// The duration of the lease if the database is not in the system cluster.
 const LEASE_MS: u64 = 8_000;
 /// How long a failover of the system cluster may take beyond twice the lease of its primary.
 const FAILOVER_MARGIN_MS: u64 = 6_000;
@@ -33,8 +34,9 @@ const TAKEOVER_MARGIN_MS: u64 = 4_000;
 const DATABASE_DOWN: &str =
     "Mainstay's database does not answer; this host goes on as an agent until it does";
 
-/// The leader steps down this long after it sent the last renewal that succeeded. The lease
-/// outlasts a failover of the system cluster, so that this does not restart the leader.
+/// Returns the duration of the lease: the leader steps down this long after it sent the last
+/// renewal that succeeded. The lease outlasts a failover of the system cluster, so that such a
+/// failover does not restart the leader.
 pub(crate) fn lease_duration(control_plane: &ControlPlaneConfig, data_dir: &Path) -> Duration {
     let failover_ms = || 2 * mainstay_agent::primary_lease_ms(data_dir) + FAILOVER_MARGIN_MS;
     Duration::from_millis(control_plane.shared.cluster.as_ref().map_or(LEASE_MS, |_| failover_ms()))

@@ -23,7 +23,8 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct ServedAgent {
     pub(crate) socket: PathBuf,
     pub(super) agent: Arc<Agent>,
-    /// The claims on storages, or `None` on a joined host, which uses no storage itself.
+    /// The claims in storages: marker files that say which control plane may use them. `None` on a
+    /// joined host, which uses no storage itself.
     pub(super) claims: Option<Arc<dyn StorageClaims>>,
     stop: CancellationToken,
     task: JoinHandle<()>,

@@ -41,10 +41,11 @@ pub(super) enum UpOutcome {
     ToRestart(&'static str),
 }
 
-/// This host's configuration, and its term if the database is in PostgreSQL.
+/// This host's configuration, and its term (the number of its period as the leader) if the database
+/// is in PostgreSQL.
 type Leading = (ControlPlaneConfig, Option<i64>);
 
-const RESTARTS: UpOutcome = UpOutcome::ToRestart(
+const RESTART_FOR_NEW_ROLE: UpOutcome = UpOutcome::ToRestart(
     "Mainstay restarts, because it was replaced or takes over again; databases keep their data",
 );
 
@@ -119,7 +120,8 @@ async fn open_store(data_dir: &Path, leading: Option<&Leading>) -> Result<Store>
     .map(|()| store)
 }
 
-/// Runs the server.
+/// Starts the agent, the control plane and the API, and serves until `shutdown` or until the
+/// process has to restart.
 async fn run_server(
     config: Config,
     leading: Option<Leading>,
@@ -129,7 +131,7 @@ async fn run_server(
     let data_dir = data_dir::prepare(&config.data_dir)?;
     orphans::refuse(&data_dir).await?;
     let lock = data_dir::Lock::take(&data_dir)?;
-    // A recovery that was killed has left keys there.
+    // A recovery that was killed may have left its staging directory, which holds secret keys.
     if let Some(staging) = scratch_dir::find(&data_dir, scratch_dir::STAGING) {
         scratch_dir::remove(&staging)?;
     }
@@ -140,7 +142,8 @@ async fn run_server(
     let tls = tls::prepare(&config, &data_dir, &host_name)?;
     tls::prepare_for_gateway(&config, &data_dir, &host_name)?;
     let listener = listeners::bind_api(config.listen, &data_dir).await?;
-    // With a standby the address must exist, so that a host that others cannot reach does not lead.
+    // A missing address is tolerated only if the last start had the same one, and there can be no
+    // standby. Otherwise a host that others cannot reach might lead.
     listeners::check_host_address(
         &config,
         control_plane.is_none() && finish::had_host_address(&config, &data_dir),
@@ -167,7 +170,7 @@ async fn run_server(
     let runner = match claim::settle(&app, &agent, &data_dir, &shutdown).await? {
         ClaimStatus::Leads => Some(lead(&app, &agent, &data_dir, &shutdown).await?),
         ClaimStatus::Replaced => None,
-        ClaimStatus::MustRestart => return Ok(RESTARTS),
+        ClaimStatus::MustRestart => return Ok(RESTART_FOR_NEW_ROLE),
     };
     let leads = runner.is_some();
     if leads && !config.is_recovering {
@@ -224,7 +227,7 @@ async fn run_server(
     store.close().await;
     match fatal.await {
         Ok(Some(fatal)) => Err(fatal),
-        _ if app.leadership.restart.is_cancelled() => Ok(RESTARTS),
+        _ if app.leadership.restart.is_cancelled() => Ok(RESTART_FOR_NEW_ROLE),
         _ => served.map(|()| UpOutcome::Stopped),
     }
 }

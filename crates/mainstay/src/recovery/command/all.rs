@@ -89,6 +89,7 @@ pub(super) async fn run(common: Common, mut args: Recover, key: Key) -> Outcome 
     let is_rehearsal = args.all.rehearse;
     let report = args.all.report.clone();
     let keep_hosts = args.all.keep_hosts;
+    // `place` holds a storage's location and login from the command line.
     let has_new_login = args.place.is_some();
     report.as_deref().map_or(Ok(()), rehearsal::check_report_file)?;
     let specs = sources::specs(args, key.storages, &key.key).await?;
