@@ -125,8 +125,8 @@ pub fn samples() -> Vec<Action> {
         let action = filled(*kind).until(Time(0));
         let command = match kind.option_of() {
             // This option takes the place of a backup.
-            Some(of) if *kind == ActionKind::OptionNewerTime => of.on("shop").command + " ",
-            Some(of) => filled(of).command + " ",
+            Some(parent) if *kind == ActionKind::OptionNewerTime => parent.on("shop").command + " ",
+            Some(parent) => filled(parent).command + " ",
             None => String::new(),
         };
         Action { command: command + &action.command, ..action }

@@ -346,7 +346,8 @@ pub struct BackupMetadata {
     /// Describes what clients deleted while the backup ran, and what it therefore does not have.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deleted_meanwhile: Vec<String>,
-    /// Whether the node's data came from a rewind that was not verified yet.
+    /// Whether the node's data came from a rewind (the reuse of a former primary's files) that was
+    /// not verified yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unverified: bool,
     /// Unlogged tables, which are empty after a restore, and sequences, which are set back.
@@ -370,7 +371,8 @@ pub struct BackupMetadata {
     /// The shard's hash slots, if this is the metadata of one shard.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slots: Option<HashSlots>,
-    /// The history that the backup belongs to. Releases before 0.4.0 did not record it.
+    /// The history of the cluster's data that the backup belongs to: each restore or upgrade begins
+    /// a new one. It is unrelated to the field `history`. Releases before 0.4.0 did not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provenance: Option<Box<crate::history::Provenance>>,
 }

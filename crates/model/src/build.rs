@@ -96,7 +96,8 @@ pub struct SignedIndex {
 }
 
 impl Build {
-    /// Whether it stands for the newest packages of a recipe, which are not chosen yet.
+    /// Whether the build is *unresolved*: it has no files yet, and stands for the newest packages
+    /// of its recipe. Those are chosen when it is installed.
     pub fn is_unresolved(&self) -> bool {
         self.files.is_empty()
     }
@@ -387,26 +388,28 @@ impl VersionRequirement {
             && self.tags.iter().all(|tag| ids.contains(&tag.as_str()) || is_extension(tag))
     }
 
-    /// The matching build that can be had and is safest. Among those, the priority decides if no
-    /// version is required, and otherwise the newest series. A tie goes to an unresolved build, and
-    /// then to the last one in `builds` that has no `replaced_by`.
+    /// Returns the best of the builds that meet the requirement, as `rank` orders them.
     pub fn best_match<'a>(&self, builds: &'a [EngineBuild]) -> Option<&'a EngineBuild> {
         let candidates =
             builds.iter().filter(|build| self.matches(&build.pinned_version(), builds));
         candidates.max_by_key(|build| self.rank(build))
     }
 
+    /// Orders builds, the best one last. It prefers one that is available, then the safest, and
+    /// then the newest series; without a required version, the priority counts before the series.
+    /// Of builds with the same version, it prefers one with fewer extensions, then an unresolved
+    /// one, and then one that no other replaces.
     fn rank(&self, build: &EngineBuild) -> impl Ord + use<> {
-        let is_default = self.version.is_empty();
+        let accepts_any_version = self.version.is_empty();
         let safety = (
             build.vulnerabilities.is_empty(),
-            is_default && build.gets_fixes,
+            accepts_any_version && build.gets_fixes,
             build.extension_advisories.is_empty(),
         );
         (
             build.unavailable.is_none(),
             safety,
-            is_default.then_some(build.priority),
+            accepts_any_version.then_some(build.priority),
             series(&build.version),
             build.gets_fixes,
             build.priority,

@@ -211,12 +211,12 @@ impl Cluster {
         self.setup.pending_upgrade.as_deref().filter(|pending| pending.from != self.version)
     }
 
-    /// Whether all of its nodes accept writes.
     /// Whether Mainstay has made this cluster for its own database.
     pub fn is_system(&self) -> bool {
         self.project == ProjectId::SYSTEM
     }
 
+    /// Whether all of its nodes accept writes.
     pub fn is_multi_primary(&self) -> bool {
         self.mode == ClusterMode::MultiPrimary
     }
@@ -360,8 +360,8 @@ pub struct ClusterSetup {
     /// Whether its endpoints refuse clients that use plain text.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub require_tls: bool,
-    /// Whether Mainstay has required TLS, and not a user. Such a user has not saved the CA
-    /// certificate, so the usual URL is one that needs no file.
+    /// Whether TLS is required by Mainstay's default, and not by a user's choice. The user has then
+    /// not saved the CA certificate, so the usual URL is one that needs no such file.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_tls_by_default: bool,
     /// The source and options if this cluster is a copy of another one, such as one for tests.

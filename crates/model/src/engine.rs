@@ -150,16 +150,18 @@ pub struct Parameter {
     pub custom: bool,
 }
 
-/// All parameters of one version of an engine, and what it says of some further names.
+/// All parameters of one version of an engine. The caller also asks about some names, such as those
+/// that a user wants to set, and the catalogue explains those that the engine lacks.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ParameterCatalogue {
-    /// The engine's parameters, followed by the application's own among the further names.
+    /// The engine's parameters, followed by those of the requested names that are an application's
+    /// own parameters.
     pub parameters: Vec<Parameter>,
-    /// Why a further name cannot be set, for those that the engine knows.
+    /// Why a requested name cannot be set, if the engine knows a reason.
     pub refusals: BTreeMap<String, String>,
-    /// How many bytes or milliseconds the engine itself means by 1, for each size or duration that
-    /// it counts in a larger unit.
+    /// The engine's own unit in bytes or milliseconds, for each size or duration that it counts in
+    /// a larger unit.
     pub own_units: BTreeMap<String, u64>,
     /// Whether an application can have parameters of its own.
     pub accepts_custom: bool,

@@ -99,7 +99,7 @@ pub struct Error {
     /// The builds to install, after which the same call may succeed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub install: Option<Box<InstallOffer>>,
-    /// The holes that the same call must accept to succeed.
+    /// The known vulnerabilities of a build that the same call must accept to succeed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub vulnerabilities: Vec<Vulnerability>,
     /// What `message` advises.

@@ -2,6 +2,9 @@
 //!
 //! A history is like a timeline of PostgreSQL: whatever replaces the data begins a new one. So the
 //! newest backup is not always that of the data that was in use.
+//!
+//! The *live* history is the one in use. A *claim* is the rank of a control plane, which decides
+//! between two of them after a recovery.
 
 use crate::{Time, claim::LeadershipClaim, cluster::ClientAccess};
 use serde::{Deserialize, Serialize};
@@ -34,8 +37,8 @@ pub struct HistoryPoint {
     /// The number of the history.
     pub history: u32,
     pub at: Time,
-    /// If this is the data of a backup, when that backup began. Some engines tell the time of their
-    /// data in whole seconds, so `at` alone does not tell it from a later backup.
+    /// If this is the data of a backup, when that backup began. Some engines report the time of
+    /// their data in whole seconds, so two backups can have the same `at`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_created_at: Option<Time>,
 }
@@ -135,7 +138,8 @@ pub struct Provenance {
     /// The numbers of the claims that a user has decided against, by a take-over or by choosing
     /// another history.
     pub overruled: Vec<RangeInclusive<i64>>,
-    /// Whether a recovery made the backup, before Mainstay was started on its result.
+    /// Whether the backup was made during a recovery, before anybody started Mainstay on its
+    /// result. Such a recovery may have been only a trial.
     pub is_attempt: bool,
     /// In a safety backup, whether a restore made it. Releases before 0.5.0 did not record that.
     #[serde(skip_serializing_if = "Option::is_none")]

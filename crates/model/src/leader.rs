@@ -199,8 +199,8 @@ pub struct ClusterMembers {
     /// no other candidate has as much.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unverified: BTreeSet<NodeId>,
-    /// Whether the agents start the nodes also without a leader record. The control plane cannot
-    /// start those of its own database.
+    /// Whether the agents start the nodes even without a leader record. This is for the cluster
+    /// with Mainstay's own database, whose nodes the control plane cannot start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub starts_alone: bool,
 }

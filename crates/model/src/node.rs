@@ -1,4 +1,7 @@
 //! A node: one running engine instance of a cluster.
+//!
+//! A *rewind* makes a former primary a replica by reusing its files. Its data counts as
+//! *unverified* until a later check has read it.
 
 use crate::{
     Action, ClusterId, HostId, Message, NodeId, Time,
@@ -78,8 +81,8 @@ pub struct UnverifiedData {
     /// Whether all checksums are right, but no verified node is left to compare the pages with.
     #[serde(default)]
     pub lacks_reference: bool,
-    /// Whether the `damage` is not from a rewind: the replica has run a statement of its primary,
-    /// and has got other values.
+    /// Whether the `damage` comes from replication instead of a rewind: the replica has run a
+    /// statement of its primary, and has got other values.
     #[serde(default)]
     pub has_own_values: bool,
 }

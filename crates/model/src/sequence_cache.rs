@@ -1,5 +1,5 @@
-//! Remembers the sequences of a server between checks, as reading thousands of them each time costs
-//! too much.
+//! Remembers how full the SQL sequences of a server are, as reading thousands of them in each check
+//! costs too much. A *round* is one check of all sequences.
 
 use crate::node_limit::NodeLimit;
 use std::collections::HashMap;

@@ -116,17 +116,18 @@ pub(crate) fn is_am_or_pm(word: &str) -> bool {
 }
 
 /// Returns an error if only some times have `am` or `pm`, and that leaves another one ambiguous. In
-/// `3-5pm` and `10-2am`, the first hour can be in either half of the day. In `3-5am` it cannot.
+/// `3-5pm` and `10-2am`, the first hour can be in either half of the day. In `3-5am` it cannot, as
+/// the hours ascend within one morning.
 fn refuse_unclear_hours(text: &str) -> Result<()> {
     let words: Vec<&str> = text::split_list(text).flat_map(|word| word.split('-')).collect();
     let times: Vec<TimeOfDay> =
         words.iter().filter_map(|word| TimeOfDay::parse(word).ok()).collect();
     let is_one_morning = times.is_sorted() && times.iter().all(|at| at.hour < 12);
-    let names_half = |word: &str| word.ends_with(char::is_alphabetic);
-    let needs_half =
+    let has_am_or_pm = |word: &str| word.ends_with(char::is_alphabetic);
+    let needs_am_or_pm =
         |word: &str| TimeOfDay::parse(word).is_ok_and(|at| (1..=12).contains(&at.hour));
-    let is_mixed = words.iter().copied().any(names_half)
-        && words.iter().any(|word| !names_half(word) && needs_half(word));
+    let is_mixed = words.iter().copied().any(has_am_or_pm)
+        && words.iter().any(|word| !has_am_or_pm(word) && needs_am_or_pm(word));
     if is_mixed && !is_one_morning {
         return Err(Error::invalid(
             "times",
