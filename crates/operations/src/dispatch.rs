@@ -1,7 +1,8 @@
 //! Finds operations to work on: new ones, and those of a runner that is gone.
 //!
-//! A runner takes an operation over by writing its name and a new generation to the row, which
-//! stops the previous runner. Then it continues with the first unfinished step.
+//! A runner *adopts* an operation by writing its name and a new generation to the row, which stops
+//! the previous runner. Then it continues with the first unfinished step. It keeps renewing a
+//! *lease* in the row; other runners may adopt the operation once that has expired.
 
 use crate::{
     faults::{FaultPoint, FaultTiming},
@@ -88,11 +89,12 @@ impl RunnerCore {
     fn try_start(&self, runnable: RunnableOperation) {
         let mut local = self.inner.local.lock();
         let now = Instant::now();
-        let is_paused = self.inner.paused.lock().get(&runnable.id).is_some_and(|p| p.until > now);
+        let is_backing_off =
+            self.inner.paused.lock().get(&runnable.id).is_some_and(|p| p.until > now);
         let is_full = local.values().filter(|l| !l.is_child && !l.is_waiting).count()
             >= self.options().max_parallel;
         if local.contains_key(&runnable.id)
-            || is_paused
+            || is_backing_off
             || is_full && !runnable.is_child && !runnable.is_cancelled
         {
             return;
@@ -157,7 +159,8 @@ impl RunnerCore {
         .await
     }
 
-    /// Gives a record of an earlier release the steps that its operation has got since.
+    /// Adds to a record of an earlier release the steps that its operation has got since, marked as
+    /// skipped.
     pub(crate) fn skip_added_steps(&self, record: &mut OperationRecord) {
         if let Some(entry) = self.entry(&record.kind)
             && entry.version() == record.version

@@ -71,7 +71,7 @@ impl RunnerHandle for StepHandle {
         }
         let id = self.runner.ensure_child(&self.operation, key, kind, state).await?;
         self.runner.wake();
-        self.follow(&id).await
+        self.wait_for_child(&id).await
     }
 
     async fn lock_exclusive(&self) -> Result<()> {
@@ -90,9 +90,9 @@ impl RunnerHandle for StepHandle {
 }
 
 impl StepHandle {
-    /// Waits for a child, and reports its progress as the parent's. The child has its own timeout,
-    /// so the parent does not stall.
-    async fn follow(&self, child: &OperationId) -> Result<serde_json::Value> {
+    /// Waits for a child, reports its progress as the parent's, and passes a cancellation on to it.
+    /// The child has its own timeout, so the parent never counts as stalled meanwhile.
+    async fn wait_for_child(&self, child: &OperationId) -> Result<serde_json::Value> {
         let mut views = self.runner.watch(child);
         let mut is_cancel_sent = false;
         loop {

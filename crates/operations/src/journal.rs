@@ -188,7 +188,7 @@ impl Journal {
     }
 
     /// The operations that `runner_id` may run: those without an owner, its own, and those whose
-    /// lease has expired.
+    /// lease has expired. Those that have begun come before the queued ones.
     pub(crate) async fn list_runnable(
         &self,
         runner_id: &str,
@@ -355,8 +355,9 @@ pub(crate) async fn load(
     sqlx::query_as(sql).bind(id.as_str()).fetch_optional(tx).await
 }
 
-/// An active operation other than `own` that prevents taking `lock` on `key`. A stuck one is
-/// returned last, and counts only if both locks are exclusive.
+/// Returns an active operation other than `own` that prevents taking `lock` on `key`. An exclusive
+/// holder blocks both kinds of lock, and a shared holder blocks only `Exclusive`. A stuck holder is
+/// returned last, and blocks only if both locks are exclusive.
 pub(crate) async fn blocker(
     tx: &mut AnyConnection,
     key: &str,

@@ -50,12 +50,12 @@ pub struct Step {
     /// From this step on, clients may be paused or refused. [`Operation::check`] runs just before
     /// the first such step.
     pub disrupts: bool,
-    /// Whether the step belongs to the consecutive steps during which the nodes' real roles or data
-    /// may differ from what the control plane has stored, from the start of the first to the end of
-    /// the last.
+    /// Whether the nodes' real roles or data may differ from what the control plane has stored
+    /// during this step. Such steps are consecutive, and that state lasts from the start of the
+    /// first to the end of the last.
     pub diverges: bool,
-    /// Whether the step is newer than a release of its operation. An unfinished operation that was
-    /// started without it continues, and skips it.
+    /// Whether the step was added after its operation was released. An unfinished operation that
+    /// was started without the step continues, and skips it.
     pub is_added: bool,
     /// The feature that the operation's subject must have for users to see the step, such as
     /// replicas. See [`OperationListener::has_feature`].
@@ -239,9 +239,9 @@ pub trait Operation: Send + Sync + 'static {
         step_names::<Self::Steps>(|step| !self.needs_step(step, state))
     }
 
-    /// Whether the step is not expected to do what its title says. Users do not see such a step,
-    /// but it runs, and it keeps its role as the point of no return. Asked at submission, and again
-    /// after each step for as long as the step is hidden.
+    /// Whether to hide the step from users, because it is not expected to do what its title says. A
+    /// hidden step still runs, and keeps its role as the point of no return. Asked at submission,
+    /// and again after each step for as long as the step is hidden.
     fn hides_step(&self, step: Self::Steps, state: &Self::State) -> bool {
         let _ = (step, state);
         false

@@ -147,7 +147,8 @@ impl OperationRun {
         self.runner.publish(&self.record.id);
     }
 
-    /// Shows the pending steps that the operation hid, and for which earlier steps have found work.
+    /// Asks the operation again whether to hide each hidden step that has not run yet. Earlier
+    /// steps may have found work for it.
     pub fn reveal_steps(&self, record: &mut OperationRecord) {
         for (step, recorded) in self.steps().iter().zip(&mut record.steps) {
             let is_pending = recorded.status == StepStatus::Pending;
@@ -166,7 +167,7 @@ impl OperationRun {
         if let Some(e) = self.check_before(index).await? {
             return self.fail_between_steps(e).await;
         }
-        let outcome = match self.start(index, step).await? {
+        let outcome = match self.record_start(index, step).await? {
             AttemptResult::Done => self.run_with_retries(index, false).await?,
             other => other,
         };
@@ -217,7 +218,7 @@ impl OperationRun {
 
     /// Records that an effect is about to start, as it may have happened if we crash. `Done` means
     /// that the step may run. Nothing is written for a `db` step, or if the start is recorded.
-    async fn start(&mut self, index: usize, step: Step) -> Result<AttemptResult, RunStop> {
+    async fn record_start(&mut self, index: usize, step: Step) -> Result<AttemptResult, RunStop> {
         if step.kind == StepKind::Db || self.record.steps[index].status == StepStatus::Running {
             return Ok(AttemptResult::Done);
         }

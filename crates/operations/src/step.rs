@@ -36,7 +36,9 @@ enum Dropped {
 
 impl OperationRun {
     /// Runs a step or its undo, with retries up to the limit. While a rollback is still possible,
-    /// only transient errors are retried; otherwise all are. A stalled step is never retried.
+    /// only transient errors are retried, and not after a cancel or the failure of a child
+    /// operation; otherwise all are. A stalled step, a hung engine and a stuck child are never
+    /// retried.
     pub async fn run_with_retries(
         &mut self,
         index: usize,
@@ -111,7 +113,8 @@ impl OperationRun {
         self.write(step_ref, TxWork::Nothing, false, edit).await
     }
 
-    /// Waits before the next attempt, and reports the error as progress.
+    /// Waits before the next attempt, and reports the error as progress. With `may_cancel`, a
+    /// cancel of the operation ends the wait early.
     pub async fn back_off(
         &self,
         failures: u32,
@@ -160,6 +163,7 @@ impl OperationRun {
                 "the step was interrupted because the operation was cancelled",
             ),
         };
+        // The dropped effect may still be running. A new generation fences it.
         self.write_or_stop(step_ref, TxWork::NewGeneration, |_| {}).await?;
         Ok((Err(error), before))
     }

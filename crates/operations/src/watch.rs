@@ -55,6 +55,7 @@ impl RunnerCore {
     /// Waits until the operation has ended or is stuck.
     pub fn wait<'a>(&'a self, id: &'a OperationId) -> BoxFuture<'a, Result<OperationView>> {
         Box::pin(async move {
+            // Fail at once if the operation does not exist or the journal cannot be read.
             self.get(id).await?;
             let mut views = self.watch(id);
             while let Some(view) = views.next().await {

@@ -144,11 +144,11 @@ impl<S: FaultScenario> Trial<'_, S> {
         let passed = Mutex::new(vec![]);
         let script = FaultScript::new(move |p: &FaultPoint, _| {
             let point = record_occurrence(&mut passed.lock(), p);
-            if let Some(last_undoable) = last_undoable.filter(|d| d.is_at(p)) {
+            if let Some(last_undoable) = last_undoable.filter(|step| step.is_at(p)) {
                 return last_undoable.fail();
             }
             let mut remaining = shared_remaining.lock();
-            let found = remaining.iter().position(|l| *l == point);
+            let found = remaining.iter().position(|wanted| *wanted == point);
             found.map_or(FaultAction::Proceed, |at| {
                 remaining.remove(at);
                 fault.clone()
