@@ -48,8 +48,9 @@ pub fn history_number_of(lineage: &Lineage, backup: &Backup) -> Option<u32> {
     history_number_in(lineage, backup.metadata.as_ref(), backup.created_at)
 }
 
-/// The data that a history descends from: its own, then that of its origin until it branched off,
-/// and so on. It ends at an upgrade, as the data before that needs another version.
+/// The ancestry of a history, newest first: the history itself, the one it branched off from, and
+/// so on. Each comes with the time until which its data was inherited. The list ends at an upgrade,
+/// as the data before that needs another engine version.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Descent(Vec<HistoryPoint>);
 
@@ -82,6 +83,7 @@ impl Descent {
     pub fn contains(&self, history: u32, at: Time, created_at: Time) -> bool {
         let end = self.0.iter().find(|point| point.history == history);
         end.is_some_and(|end| {
+            // If the times are equal, a backup that began after the branch's own is too new.
             (at, created_at) <= (end.at, end.backup_created_at.unwrap_or(created_at))
         })
     }
@@ -110,8 +112,9 @@ pub fn precedes_restore(backup: &Backup) -> bool {
     backup.kind == BackupKind::PreRestore && recorded != Some(false)
 }
 
-/// Whether the backup has live data that no user wants to replace. The safety backup of a restore
-/// that has not finished does not: a second attempt must not restore that backup.
+/// Whether the live history descends from the backup, and no restore is about to replace its data.
+/// This excludes the safety backup of an unfinished restore, which a second attempt must not
+/// restore.
 pub fn is_current(lineage: &Lineage, backup: &Backup) -> bool {
     let is_newest_history = history_number_of(lineage, backup) == Some(lineage.live_number());
     is_live(lineage, backup, None) && !(is_newest_history && precedes_restore(backup))

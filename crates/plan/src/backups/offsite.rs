@@ -4,6 +4,9 @@
 //! The *off-site restore point* is the latest time whose data survives the loss of this machine.
 //! A recovery to it also needs the *kit*, a file with the keys and logins of the storages that the
 //! user has saved, and *Mainstay's own backup*, which says what clusters exist.
+//!
+//! A cluster that a user has stopped gets no more writes, so what counts for it is not the age of
+//! that point, but whether its last writes are off-site (see [`Stop`]).
 
 use crate::backups::restore_points::Inventory;
 use mainstay_model::{
@@ -96,7 +99,7 @@ pub fn describe_restore_point(offsite: &Offsite) -> String {
     }
 }
 
-/// The stop of a cluster, after which it has had no writes.
+/// Describes when a cluster was stopped. It has had no writes since.
 #[derive(Debug, Clone, Copy)]
 pub struct Stop {
     /// When the cluster was stopped.
@@ -106,7 +109,7 @@ pub struct Stop {
     pub wal_until: Option<Time>,
 }
 
-/// A stop whose last writes are not off-site.
+/// The finding that the last writes of a stopped cluster are not off-site.
 #[derive(Debug, Clone, PartialEq)]
 pub struct UnsavedStop {
     pub at: Time,
@@ -163,8 +166,8 @@ impl Stop {
 }
 
 impl UnsavedStop {
-    /// Why the writes are not off-site, and the arguments of a command that works on the stopped
-    /// cluster. `storage` is the name of an off-site storage.
+    /// Returns why the writes are not off-site, and an action that helps while the cluster stays
+    /// stopped. `storage` is the name of an off-site storage.
     pub fn advice(&self, cluster: &Cluster, storage: &str) -> (&'static str, Action) {
         match &self.remedy {
             StopRemedy::CheckStorage => (

@@ -421,7 +421,7 @@ fn overdue_restore_test_message(
     summary: &BackupSummary,
     now: Time,
 ) -> Option<Message> {
-    // Mainstay cannot start the backup of an attached cluster.
+    // An attached cluster is only backed up: Mainstay cannot start a copy of it for a test.
     if cluster.setup.attached {
         return None;
     }

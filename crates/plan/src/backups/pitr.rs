@@ -97,7 +97,8 @@ pub fn replacement_parts<'a>(parts: &'a [WalPart], damaged: &WalPart) -> Option<
     Some(source[first.min(last)..=last].to_vec())
 }
 
-/// The part of the history that a promotion does not change, for example without the timeline.
+/// Cuts the timeline off the `history` of a WAL position, which is `SYSTEM_ID/TIMELINE` or only an
+/// id. A promotion does not change what remains.
 fn system_id(history: &str) -> &str {
     history.split_once('/').map_or(history, |(system_id, _)| system_id)
 }
@@ -261,6 +262,7 @@ pub fn suspicious_base<'a>(bases: &'a [Backup], parts: &[WalPart]) -> Option<&'a
     let fitting =
         |b: &&Backup| newest.continues(b) && b.replay.failure.is_none() && b.is_restorable();
     let newest_base = bases.iter().filter(fitting).max_by_key(|b| b.created_at)?;
+    // Another test would not help if this backup has had one, or if a good backup fits too.
     let is_decided =
         newest_base.restore_test.is_some() || bases.iter().filter(fitting).any(Backup::is_good);
     (newest_base.verification == Verification::Suspicious && !is_decided).then_some(newest_base)

@@ -23,9 +23,10 @@ const PAUSE_FACTOR: f64 = 50.0;
 /// The longest pause after replays that could not run.
 const MAX_RETRY_DAYS: usize = 7;
 
-/// A replay that ended in the WAL.
+/// A replay that failed in the WAL before it reached its target.
 #[derive(Debug, Clone)]
 pub struct FailedReplay {
+    /// The target time of the replay.
     pub until: Time,
     /// The last moment before the transaction that failed, if the engine knows it.
     pub last_good: Option<Time>,
@@ -59,9 +60,11 @@ pub fn record_failure(
 ) -> Vec<Backup> {
     let Some(base) = backups.iter().find(|backup| backup.id == *id) else { return vec![] };
     let Some(start) = consistent_at(base) else { return vec![] };
+    // If the engine did not locate the failure, all that is known is that the target fails.
     let located = failed.last_good.filter(|at| *at < failed.until);
     let fails_at = located.map_or(failed.until, moment_after);
     let reached = |backup: &Backup| backup.replay.reached.as_ref().map(|end| end.at);
+    // The time before the failure that an earlier replay onto the backup has reached.
     let proven = |backup: &Backup| reached(backup).filter(|at| *at < fails_at);
     let last_good = located.or(proven(base)).unwrap_or(start);
     let stretches = pitr::stretches(parts);
@@ -75,6 +78,7 @@ pub fn record_failure(
     for backup in backups.iter().filter(|backup| backup.id == *id || needs_same_wal(backup)) {
         let is_base = backup.id == *id;
         let last_good = proven(backup).map_or(last_good, |at| at.max(last_good));
+        // Keep a recorded failure that is no later, unless the base now has a later good moment.
         let is_known = backup.replay.failure.as_ref().is_some_and(|known| {
             known.fails_at <= fails_at && (!is_base || known.last_good >= last_good)
         });
@@ -85,6 +89,7 @@ pub fn record_failure(
         let reason = failed.reason.clone();
         backup.replay.failure = Some(ReplayFailure { last_good, fails_at, found_at: now, reason });
         if is_base {
+            // Only the time is known, not the WAL position.
             backup.replay.reached =
                 (last_good > start).then_some(WalProgress { bytes: 0, at: last_good });
         }
@@ -117,8 +122,8 @@ pub fn replayed_to(bases: &[Backup]) -> Option<Time> {
     good.filter_map(|base| Some(base.replay.reached.as_ref()?.at)).max()
 }
 
-/// The text of the alert about the latest gap. It ends when a new window has begun, and either a
-/// replay has worked in that window or a day has passed.
+/// The text of the alert about the latest gap. The alert ends when a new window has begun, and
+/// either a replay has worked in that window or a day has passed.
 pub fn describe_gap(
     cluster: &ClusterName,
     bases: &[Backup],
@@ -151,8 +156,8 @@ pub fn describe_gap(
 // ---- replaying in the background ----
 
 /// Whether the pause after the cluster's last replay is over. It lasts a day, and longer if the
-/// replay was slow or could not run repeatedly. A first failure has none: the next backup that
-/// needs the same WAL is then in doubt.
+/// replay was slow or could not run repeatedly. There is no pause after a first failure, because
+/// the next backup that needs the same WAL is then in doubt.
 pub fn is_due(now: Time, newest_first: &[RestoreTestRecord]) -> bool {
     let replays = past_replays(now, newest_first);
     let Some((last, earlier)) = replays.split_first() else { return true };
@@ -215,7 +220,9 @@ pub fn untested_bases<'a>(
     let mut untested = vec![];
     for (index, (base, wal)) in windows.iter().enumerate() {
         let next_start = windows.get(index + 1).and_then(|(next, _)| consistent_at(next));
+        // Restores use this base until the next base takes over, or until its WAL ends.
         let needed = next_start.map_or(wal.until, |start| start.min(wal.until));
+        // Whether a replay onto this base or an older one has already got that far.
         let has_covered = |other: &Backup| {
             other.replay.reached.as_ref().is_some_and(|reached| {
                 let has_all_wal =
@@ -225,8 +232,8 @@ pub fn untested_bases<'a>(
         };
         let stop = base.metadata.as_ref().and_then(|metadata| metadata.stop.as_ref());
         let stop = stop.map_or(0, |position| position.bytes);
-        let is_new = stop < wal.to && needed > now.plus_days(-LOOK_BACK_DAYS);
-        if is_new && base.replay.failure.is_none() && !bases.iter().any(has_covered) {
+        let has_recent_wal = stop < wal.to && needed > now.plus_days(-LOOK_BACK_DAYS);
+        if has_recent_wal && base.replay.failure.is_none() && !bases.iter().any(has_covered) {
             let later_parts = wal.parts.iter().filter(|part| part.to > stop);
             untested.push((*base, later_parts.map(|part| part.bytes).sum()));
         }

@@ -78,6 +78,7 @@ impl Inventory {
             };
             let Some(limit) = descent.limit(history).map(|at| at.min(latest)) else { continue };
             let as_of = backup.data_as_of();
+            // At the very time of a branch, only the start of the backup tells which side it is on.
             if limit == as_of && !descent.contains(history, as_of, backup.created_at) {
                 continue;
             }
@@ -121,7 +122,8 @@ impl Inventory {
         earlier
     }
 
-    /// For a user who accepts replaced data: goes back to the last history that can be restored.
+    /// Returns the inventory as it was in the latest history that has a restore point. This is for
+    /// a user who accepts data that was later replaced, for example by a restore.
     pub fn with_replaced_data(&self) -> Inventory {
         let numbers = self.lineage.histories().iter().rev().map(|history| history.number);
         let mut all = std::iter::once(self.clone()).chain(numbers.map(|n| self.before(n)));

@@ -274,8 +274,8 @@ impl<'a> RetentionPass<'a> {
         }
     }
 
-    /// Keeps the newest `min_keep` backups of the cluster, and as many of each idle schedule. Only
-    /// good full backups count, as others depend on them.
+    /// Keeps the newest `min_keep` backups of the cluster, and as many of each idle (disabled or
+    /// deleted) schedule. Only good full backups count, as an incremental one is useless alone.
     fn keep_minimum(&mut self) {
         let min_keep = self.policy.min_keep.max(1);
         let full: Vec<usize> =

@@ -47,6 +47,7 @@ pub fn suspicion_reason(
     }
     let Baseline { backup: previous, is_restored } = previous?;
     let previous_metadata = previous.metadata.as_ref();
+    // Different kinds of contents, such as with and without messages, cannot be compared.
     if previous_metadata.is_some_and(|other| other.contents != metadata.contents) {
         return None;
     }

@@ -21,9 +21,9 @@ pub struct Rules {
     pub retry_seconds: i64,
 }
 
-/// The backup to test: the latest suspicious one if no newer good one exists, because newer backups
-/// are compared with the one before it, and only a test can clear it. Else the latest good one that
-/// is old enough.
+/// Chooses the backup to test. The latest suspicious one comes first, unless a newer good one
+/// exists: only a test can clear it, and until then newer backups are compared with the one before
+/// it. Otherwise it is the latest good backup that is old enough.
 pub fn choose_backup(now: Time, newest_first: &[Backup], rules: Rules) -> Option<&Backup> {
     let is_old_enough = |b: &&Backup| {
         b.finished_at.is_some_and(|t| now.seconds_since(t) >= rules.min_backup_age_seconds as f64)
@@ -110,7 +110,7 @@ pub fn choose_copy_among<'a>(
             .filter(|test| !test.is_about_wal)
             .position(|d| d.storage.as_ref().is_some_and(|(storage, _)| *storage == copy.storage))
     };
-    // The position in `newest_first` is smaller for a newer test.
+    // Prefer a storage that was never tested, then the one whose last test is the oldest.
     backup
         .copies
         .iter()
@@ -154,6 +154,7 @@ pub fn describe_space_shortage(
     newest_first: &[RestoreTestRecord],
 ) -> Option<String> {
     let data = backup.data_bytes.unwrap_or_default();
+    // The restored data, a margin of a tenth, and the space that must stay free.
     let needed = data.saturating_add(data / 10).saturating_add(SPARE_BYTES);
     if free >= needed {
         return None;
@@ -175,7 +176,9 @@ pub fn describe_space_shortage(
 /// assertions that name no key.
 pub type ShardResult = (u32, Vec<Check>, BTreeMap<String, String>);
 
-/// One check of each name, which passes if it did in all shards.
+/// Merges the shards' checks into one of each name, which has the worst result and the details of
+/// the shards with that result. Each assertion that all shards have answered is then evaluated on
+/// their combined answers.
 pub fn merge_shard_results(results: Vec<ShardResult>, assertions: &[Assertion]) -> Vec<Check> {
     let mut merged: Vec<Check> = vec![];
     for (number, checks, _) in &results {
