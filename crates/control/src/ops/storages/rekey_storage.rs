@@ -12,7 +12,8 @@ use crate::{
     },
 };
 use mainstay_model::{
-    Error, ErrorCode, Name, Result, StorageId, backup::Check, output, schedule::ScheduleOwner,
+    Error, ErrorCode, Name, OptionalExtension, Result, StorageId, backup::Check, output,
+    schedule::ScheduleOwner,
 };
 use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::CheckStorage;
@@ -183,7 +184,7 @@ pub(crate) async fn switch(
         store::schedules::update(tx, &schedule).await?;
     }
     for id in store::wal::archiving_clusters(tx).await? {
-        let Ok(mut cluster) = store::clusters::get(tx, &id).await else { continue };
+        let Some(mut cluster) = store::clusters::get(tx, &id).await.optional()? else { continue };
         if let Some(log) = cluster.pitr.as_mut().filter(|log| log.storages.contains(old)) {
             log.storages.iter_mut().filter(|id| *id == old).for_each(|id| *id = new.clone());
             affected.insert(id);
