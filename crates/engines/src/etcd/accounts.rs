@@ -44,7 +44,7 @@ impl AccountManager for Etcd {
                 ("user/changepw", login),
                 ("enable", json!({})),
             ] {
-                call_unless_exists(&api, path, body).await?;
+                call_ignoring_exists(&api, path, body).await?;
             }
         }
         users::reconcile_users(node, None).await
@@ -56,7 +56,7 @@ impl AccountManager for Etcd {
 }
 
 /// Calls the auth API, and ignores the error that the user or role already exists.
-async fn call_unless_exists(api: &Api, path: &str, body: Value) -> Result<()> {
+async fn call_ignoring_exists(api: &Api, path: &str, body: Value) -> Result<()> {
     let response = api.fetch(Method::POST, &format!("/v3/auth/{path}"), Some(&body)).await?;
     if response.status.is_success() || response.reason().contains("already exists") {
         Ok(())
