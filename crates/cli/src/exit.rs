@@ -89,7 +89,7 @@ impl Failure {
     pub fn from_operation(operation: &Operation) -> Self {
         let title = operation.name();
         let reason = operation.error.as_ref().map_or(&operation.sentence, |e| &e.message);
-        // An older server does not send the whole sentence.
+        // A server of 0.4.0 or later sends `failure` only for a failed or stuck operation.
         let failure = operation
             .failure
             .clone()

@@ -135,14 +135,11 @@ impl Show for Overview {
 async fn list(session: &Session, deleted: bool) -> Outcome<()> {
     let query: &[(&str, &str)] = if deleted { &[("deleted", "true")] } else { &[] };
     let mut clusters = session.list(routes::list_clusters().with_query(query)).await?;
-    // An older server marks a cluster in the recycle bin only with `deleted_until`.
-    clusters.retain(|cluster| {
-        if deleted {
-            cluster.in_recycle_bin || cluster.deleted_until.is_some()
-        } else {
-            cluster.deleted_at.is_none()
-        }
-    });
+    clusters.retain(
+        |cluster| {
+            if deleted { cluster.in_recycle_bin } else { cluster.deleted_at.is_none() }
+        },
+    );
     if deleted {
         session
             .show(&clusters.into_iter().map(recycle_bin::DeletedClusterRow).collect::<Vec<_>>())?;
@@ -386,7 +383,7 @@ impl Row for Cluster {
             self.name.clone(),
             self.engine.clone(),
             self.version.clone(),
-            mode(self),
+            self.mode_label.clone(),
             variant_name(&self.status),
             self.nodes.len().to_string(),
             format!("{}:{}", endpoint.host, endpoint.port),
@@ -443,7 +440,7 @@ fn main_fields(cluster: &Cluster) -> Vec<(&'static str, String)> {
             "engine",
             super::engine::with_build(&cluster.engine, &cluster.version, cluster.build.as_deref()),
         ),
-        ("mode", mode(cluster)),
+        ("mode", cluster.mode_label.clone()),
         ("status", with_reason(variant_name(&cluster.status), &cluster.status_reason)),
         ("read-write", cluster.endpoints.read_write.url.clone()),
         ("read-only", or_dash(cluster.endpoints.read_only.as_ref(), |e| e.url.clone())),
@@ -454,14 +451,9 @@ fn main_fields(cluster: &Cluster) -> Vec<(&'static str, String)> {
         ("created", local_time(cluster.created_at)),
         ("recovery", cluster.recoverability.sentence.clone()),
         ("copies", cluster.recoverability.three_two_one.clone()),
+        ("off-site", cluster.offsite.sentence.clone()),
+        ("storages", cluster.storages.join(", ")),
     ];
-    // An older server sends neither the storages nor the off-site state.
-    if !cluster.storages.is_empty() {
-        fields.extend([
-            ("off-site", cluster.offsite.sentence.clone()),
-            ("storages", cluster.storages.join(", ")),
-        ]);
-    }
     // Mainstay does not run an attached cluster, so the fields about running it are left out.
     if cluster.attached {
         fields.retain(|(name, _)| {
@@ -568,15 +560,6 @@ impl Show for Cluster {
             card(&fields),
             super::repair::format_remedies(&self.remedies)
         )
-    }
-}
-
-/// Names the cluster's mode. Older servers send no label.
-fn mode(cluster: &Cluster) -> String {
-    if cluster.mode_label.is_empty() {
-        cluster.mode.text(ClusterMode::as_str).into()
-    } else {
-        cluster.mode_label.clone()
     }
 }
 

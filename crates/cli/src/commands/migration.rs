@@ -70,7 +70,7 @@ async fn prepare(session: &Session, args: Check, cut_over: bool) -> Outcome<Migr
     let trust_source = args.access.trust_source;
     let method = method(&args.access);
     let source = match &args.from {
-        Some(from) => Some(fit_to_server(session, parse_source(from, args.access)?).await?),
+        Some(from) => Some(parse_source(from, args.access)?),
         None => None,
     };
     match &args.file {
@@ -186,7 +186,8 @@ fn note_effect_on_source(plan: &MigrationPlan, cuts_over_automatically: bool) {
     }
 }
 
-/// Says what happens to the source of a migration that is not live. Older servers name no effect.
+/// Says what happens to the source of a migration that is not live. A server of 0.4.0 or later
+/// names no effect if the host reports one that the server does not know.
 fn describe_effect(effect: Option<OpenEnum<SourceEffect>>) -> String {
     let description = match effect.unwrap_or(OpenEnum::Known(SourceEffect::ReadOnly)) {
         OpenEnum::Unknown(effect) => {
@@ -356,19 +357,6 @@ fn parse_options(query: &str) -> BTreeMap<String, String> {
         }
     }
     options
-}
-
-/// Removes `scheme` and `options` for an older server, which refuses them. Such a server has no
-/// engine with a migration profile.
-async fn fit_to_server(session: &Session, source: MigrationSource) -> Outcome<MigrationSource> {
-    let engines = session.list(routes::list_engines()).await?;
-    if engines.iter().any(|engine| engine.migration.is_some()) {
-        return Ok(source);
-    }
-    if !source.options.is_empty() {
-        note("--from: what follows the question mark is ignored; use --tls and --ca-file");
-    }
-    Ok(MigrationSource { scheme: None, options: BTreeMap::new(), ..source })
 }
 
 /// Decodes percent escapes, such as `%40` for `@`. Returns `None` if a `%` begins no escape.

@@ -9,12 +9,7 @@ use crate::{
 use mainstay_api_types::{
     List, Schedule, SchedulePreview, ScheduleRun, SetSchedule, request::Request, routes,
 };
-use mainstay_model::{
-    Error, ScheduleId,
-    retention::Retention,
-    schedule::{TimeOfDay, Timing},
-    text::pluralize,
-};
+use mainstay_model::{Error, ScheduleId, retention::Retention, schedule::Timing, text::pluralize};
 
 const DEFAULT_NAME: &str = "default";
 /// How many upcoming runs `schedule set --dry-run` shows.
@@ -243,11 +238,9 @@ fn describe_timing(schedule: &Schedule) -> String {
         let times: Vec<String> = schedule.times.iter().map(variant_name).collect();
         return format!("{} at {} ({})", days.join(", "), times.join(", "), schedule.time_zone);
     }
-    // An older server sends only hours.
-    let hours = schedule.hours.iter().filter_map(|hour| TimeOfDay::from_hour(*hour));
     let timing = Timing::from_times(
         schedule.days.iter().filter_map(|day| day.known()).collect(),
-        schedule.times.iter().copied().chain(hours).collect(),
+        schedule.times.iter().copied().collect(),
         &schedule.time_zone,
     );
     timing.map_or_else(|_| "never".into(), |timing| timing.to_string())

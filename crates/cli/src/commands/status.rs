@@ -6,7 +6,6 @@ use crate::{
     session::Session,
 };
 use mainstay_api_types::{Alert, Cluster, Operation, PublicCertificate, routes};
-use mainstay_model::OptionalExtension;
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -31,12 +30,8 @@ pub(crate) async fn run(session: &Session) -> Outcome<()> {
             session.list(routes::list_operations().with_query(&[("status", status)])).await?,
         );
     }
-    // An older server does not have this route.
-    let acme = session.check_reply(session.client.send(&routes::show_acme()).await.optional())?;
-    let public_certificate = acme.and_then(|acme| acme.certificate);
-    let hosts = session
-        .check_reply(session.client.all(&routes::list_hosts()).await.optional())?
-        .unwrap_or_default();
+    let public_certificate = session.get(routes::show_acme()).await?.certificate;
+    let hosts = session.list(routes::list_hosts()).await?;
     let old_gateways = hosts
         .iter()
         .filter_map(|host| Some(host.gateway.as_ref()?.advice(&host.name)?.text))

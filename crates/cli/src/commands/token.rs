@@ -111,9 +111,8 @@ fn rights(token: &Token) -> String {
     )
 }
 
-/// Names the token's project. Older servers send only its ID.
 fn project(token: &Token) -> String {
-    token.project_name.as_deref().or(token.project.as_deref()).unwrap_or("all").into()
+    token.project_name.as_deref().unwrap_or("all").into()
 }
 
 fn creator(token: &Token) -> String {
