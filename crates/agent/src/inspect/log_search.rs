@@ -5,7 +5,7 @@ use mainstay_model::server_log::{LogEntry, LogFilter};
 use memchr::memmem::Finder;
 use std::io::{self, BufRead, Read};
 
-/// A longer line is read in pieces.
+/// The most bytes that are read at once. A longer line is read in several pieces.
 const PIECE_BYTES: u64 = 64 << 10;
 
 /// Receives each entry that matches.
@@ -20,8 +20,8 @@ pub(super) struct Search<'a> {
     filter: &'a LogFilter,
     /// The search text in lower case. `None` matches every entry.
     needle: Option<Finder<'static>>,
-    /// A longer line is truncated. The lines after this many bytes of an entry form an entry of
-    /// their own.
+    /// Limits memory in two ways: each line is cut at this length, and an entry that has reached
+    /// it is ended, so that its further lines form a new entry.
     max_entry_bytes: usize,
     /// Whether the log has only slow queries.
     is_slow_log: bool,
@@ -60,6 +60,8 @@ impl<'a> Search<'a> {
         let mut piece = vec![];
         let mut read = 0;
         let mut is_within_line = false;
+        // The end of the line's previous piece, as the search text can span two pieces.
+        let mut overlap = vec![];
         loop {
             piece.clear();
             let length = log.by_ref().take(PIECE_BYTES).read_until(b'\n', &mut piece)? as u64;
@@ -67,11 +69,18 @@ impl<'a> Search<'a> {
             if !ends_line && length < PIECE_BYTES {
                 return self.emit_if_matching(current, sink).map(|()| read);
             }
-            let text = String::from_utf8_lossy(&piece);
-            // The later pieces of a long line are searched, but not kept.
-            match is_within_line {
-                true => current.has_matched |= self.matches_text(&text),
-                false => self.add_line(&mut current, text.trim_end_matches(['\n', '\r']), sink)?,
+            if is_within_line {
+                // The later pieces of a long line are searched, but not kept.
+                overlap.extend_from_slice(&piece);
+                current.has_matched |= self.matches_text(&String::from_utf8_lossy(&overlap));
+            } else {
+                let text = String::from_utf8_lossy(&piece);
+                self.add_line(&mut current, text.trim_end_matches(['\n', '\r']), sink)?;
+            }
+            overlap.clear();
+            if !ends_line {
+                let text_bytes = self.filter.grep.as_ref().map_or(0, String::len);
+                overlap.extend_from_slice(&piece[piece.len().saturating_sub(text_bytes)..]);
             }
             read += length;
             is_within_line = !ends_line;
@@ -237,6 +246,12 @@ mod tests {
         let log = format!("1 I {}needle\n2 I next\n", "ä".repeat(100_000));
         assert_eq!(search(&log, grep("needle")).0, [format!("1 I {}…", "ä".repeat(18))]);
         assert_eq!(search(&log, grep("next")).0, ["2 I next"]);
+    }
+
+    #[test]
+    fn a_text_that_spans_two_pieces_of_a_line_is_found() {
+        let log = format!("1 I {}needle\n", "x".repeat(PIECE_BYTES as usize - 7));
+        assert_eq!(search(&log, grep("needle")).0.len(), 1);
     }
 
     #[test]
