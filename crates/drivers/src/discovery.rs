@@ -57,6 +57,13 @@ pub struct DiscoveredWalPart {
 }
 
 /// A repository found by scanning a storage with only a recovery key.
+///
+/// | `opens` | `unchecked` | outcome of the scan |
+/// |---|---|---|
+/// | yes | no | The backups were listed, or `error` says that the repository is damaged. |
+/// | yes | yes | The key fits, but the storage failed while the backups were listed. |
+/// | no | no | The key does not fit. |
+/// | no | yes | The storage failed before the key could be tried. |
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DiscoveredRepository {
     /// The ID of the project in the repository's path.
@@ -69,12 +76,11 @@ pub struct DiscoveredRepository {
     pub edition: u32,
     /// Whether the recovery key opens the repository.
     pub opens: bool,
-    /// Whether opening failed for another reason than the key, which may therefore be the right
-    /// one, or listing failed for another reason than damage.
+    /// Whether the storage failed during the scan. That says nothing about the key or the backups.
     #[serde(default)]
     pub unchecked: bool,
-    /// `false` if adding Mainstay's keys to the repository failed because the storage is read-only
-    /// or full. The repository is then read with the recovery key.
+    /// Whether this installation could add its own key to the repository, which it needs to write
+    /// there. In a read-only or full storage it cannot, and reads with the recovery key instead.
     #[serde(default = "yes")]
     pub takes_keys: bool,
     /// Whether the repository has backups of a cluster, of the control plane, or no usable ones.
@@ -210,6 +216,7 @@ impl DiscoveredBackup {
     ) -> Result<()> {
         let newer = all.into_iter().filter(|b| b.unchecked && b.created_at > self.created_at);
         let Some(newest) = newer.max_by_key(|b| b.created_at) else { return Ok(()) };
+        // The message ends with the hint "try again", and this adds the alternative.
         newest.refuse_unchecked().map_err(|e| Error {
             message: format!("{}, or choose an older one with --backup {}", e.message, self.backup),
             ..e

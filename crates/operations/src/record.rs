@@ -105,8 +105,9 @@ impl OperationRecord {
             .filter(|e| self.status == ExecutionStatus::Stuck && e.code == CHILD_STUCK)?;
         error.operation.as_deref().and_then(OperationId::parse)
     }
-    /// Inserts the added steps of `plan` as skipped, if those are all that the record lacks. Any
-    /// other record stays as it is, so that the version that wrote it can still finish it.
+    /// Lets this version of Mainstay finish an operation that an older one began: the steps of
+    /// `plan` that are marked as added since are inserted as skipped. If the record differs from
+    /// `plan` in any other way, it stays as it is, so that the older version can still finish it.
     pub fn skip_added_steps(&mut self, plan: &[Step]) {
         let mut recorded = self.steps.iter().peekable();
         let mut steps = vec![];

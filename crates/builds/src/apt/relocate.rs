@@ -1,7 +1,7 @@
 //! Makes the programs of unpacked packages use the build's own loader and libraries.
 //!
-//! The search path is written into each file. In the environment, it would also reach the programs
-//! of the host that an engine starts, which belong to another C library.
+//! The library search path is written into each ELF file. `LD_LIBRARY_PATH` is no alternative: the
+//! host's own programs would inherit it when an engine starts them, and load the wrong C library.
 
 use crate::cache::io_error;
 use mainstay_drivers::{

@@ -60,8 +60,9 @@ impl LastWrites {
     }
 }
 
-/// The off-site storages of the cluster, its schedules and its WAL archive. A copy has none, as its
-/// data comes from another cluster.
+/// Returns the off-site storages that get the cluster's backups or WAL: its own default storages,
+/// those of its enabled schedules, and those of PITR. A cluster that was made as a copy of another
+/// one needs no off-site data, so its list is empty.
 pub(crate) async fn offsite_destinations(
     conn: &mut Tx,
     cluster: &Cluster,
@@ -83,7 +84,9 @@ pub(crate) async fn offsite_destinations(
     Ok(rows.into_iter().map(|row| row.id).filter(|id| used.contains(id)).collect())
 }
 
-/// The stop of a stopped cluster whose last writes should be off-site, and are not.
+/// Checks whether the last writes of a stopped cluster have reached an off-site storage, in a
+/// backup or in the WAL archive. Returns the stop if they have not, and `None` if they have, if the
+/// cluster runs, or if it uses no off-site storage.
 pub(crate) async fn find_unsaved_stop(
     conn: &mut Tx,
     cluster: &Cluster,
@@ -92,13 +95,13 @@ pub(crate) async fn find_unsaved_stop(
         return Ok(None);
     }
     let Some(last) = LastWrites::load(conn, &cluster.id).await? else { return Ok(None) };
-    // A cluster without off-site storages has nothing to save. Of those, `archives` keeps the ones
-    // that get its WAL.
-    let mut archives = offsite_destinations(conn, cluster).await?;
-    if archives.is_empty() {
+    let destinations = offsite_destinations(conn, cluster).await?;
+    if destinations.is_empty() {
         return Ok(None);
     }
-    archives.retain(|id| cluster.pitr.as_ref().is_some_and(|pitr| pitr.storages.contains(id)));
+    let gets_wal = |id: &StorageId| cluster.pitr.as_ref().is_some_and(|p| p.storages.contains(id));
+    let archives: Vec<StorageId> = destinations.into_iter().filter(gets_wal).collect();
+    // A backup counts in any off-site storage, also in one that the cluster no longer writes to.
     let rows = store::storages::list(conn, &cluster.project).await?;
     let offsite: Vec<StorageId> =
         rows.into_iter().filter(location::is_offsite).map(|row| row.id).collect();

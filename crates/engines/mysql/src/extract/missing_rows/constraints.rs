@@ -110,9 +110,9 @@ async fn staged_orphans(
     number(cluster, &query).await
 }
 
-/// Returns a sentence for each foreign key that the inserted rows violate, and locks their parents,
-/// so that no client deletes one. The server unlocks the rows that a `WHERE` rejects, so the query
-/// selects those with a parent too.
+/// Returns a sentence for each foreign key that the inserted rows violate. It also locks their
+/// parent rows, so that no client deletes one before the commit. The server releases the lock of a
+/// row that a `WHERE` rejects, so the query reads all inserted rows, and not only the orphans.
 pub(super) async fn inserted_violations(
     cluster: &mut Session,
     tables: &[StagedTable],
