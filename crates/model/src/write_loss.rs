@@ -11,7 +11,7 @@ pub enum WriteLoss {
     Nothing,
     /// The amount, with its unit.
     AtMost(String),
-    /// Says what is known nevertheless.
+    /// The amount is unknown. The text says which writes may be missing, or why that is not known.
     Unknown(String),
 }
 

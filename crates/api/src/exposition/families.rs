@@ -1,4 +1,5 @@
-//! Metric families by name, and their text.
+//! Collects the metrics for one scrape, and encodes them in the text format of Prometheus or
+//! OpenMetrics. Each scrape starts with empty families, so adding to a counter once sets its value.
 
 use mainstay_model::{Error, Result};
 use prometheus_client::{

@@ -8,9 +8,12 @@ use crate::{
 use mainstay_model::{ErrorKind, Result, cluster::Cluster};
 use mainstay_operations::{ExecutionStatus, LockMode, Operation};
 
-/// Makes the holder of the cluster's lock stuck, if it would then give way. An operation that has
-/// paused clients has stopped the nodes on purpose, and one of the kind `K` that can still be
-/// rolled back is doing the same as the caller.
+/// Interrupts the operation that holds the cluster's lock. That operation is then stuck, and is
+/// abandoned when the caller submits its own operation of the kind `K`.
+///
+/// The holder is not interrupted in three cases. It is not preemptible. Or it is a `K` or a forced
+/// promotion that can still be rolled back, and so already does what the caller wants. Or it has
+/// paused clients, and so has stopped the nodes on purpose; a start never counts as such a case.
 async fn make_way<K: Operation>(app: &App, cluster: &Cluster, why: &str) -> Result<()> {
     let holder = app.runner.blocker(cluster.id.as_str(), LockMode::ExclusiveWithShared).await?;
     let Some(holder) = holder.filter(|holder| holder.status != ExecutionStatus::Stuck) else {
@@ -42,8 +45,8 @@ pub(crate) async fn make_way_for_start(app: &App, cluster: &Cluster) -> Result<(
     make_way::<StartCluster>(app, cluster, "no node serves clients").await
 }
 
-/// `why` goes into the error of the interrupted operation. A start that was about to report its
-/// primary's failure no longer can.
+/// `why` goes into the error of the interrupted operation. It should name the primary's failure,
+/// because an interrupted start cannot report that failure itself.
 pub(crate) async fn make_way_for_failover(app: &App, cluster: &Cluster, why: &str) -> Result<()> {
     make_way::<ForcePromote>(app, cluster, why).await
 }

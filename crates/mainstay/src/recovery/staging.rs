@@ -101,6 +101,8 @@ pub(super) fn publish(staging: Staging) -> Result<bool> {
     if !agent.join(INSTALLATION_FILE).exists() {
         std::fs::rename(staging.join(INSTALLATION_FILE), agent.join(INSTALLATION_FILE))?;
     }
+    // A different key that is here already is renamed, so that it is not lost. Mainstay never reads
+    // the renamed file.
     if dir.join(KEY_FILE).exists()
         && std::fs::read(dir.join(KEY_FILE))? != std::fs::read(staging.join(KEY_FILE))?
     {

@@ -6,6 +6,7 @@ import { wholeList } from '~/api/pages';
 import type { Backup, Cluster, Operation, Plan } from '~/api/schema';
 import { trackOperation } from '~/features/operations';
 
+/** All clusters of the project, including the deleted ones. Callers pick out the deleted clusters themselves. */
 export const deletedClustersQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'clusters', { deleted: true }),

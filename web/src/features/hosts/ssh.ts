@@ -2,6 +2,7 @@ import type { SshAccess } from '~/api/schema';
 
 export interface SshDraft {
   login: string;
+  /** `own` is Mainstay's own SSH key, which needs no input. The other two values name the field that holds the secret. */
   signIn: 'own' | 'key' | 'password';
   key: string;
   password: string;
@@ -22,6 +23,7 @@ export const accessOf = (d: SshDraft): SshAccess => ({
   password: d.signIn === 'password' ? d.password : undefined,
 });
 
+/** Returns why the form cannot be sent yet, or `undefined` if it can. */
 export function sshBlocked(d: SshDraft): string | undefined {
   if (!d.login.trim() || (d.signIn !== 'own' && !d[d.signIn])) return 'Complete the form.';
   return d.hostKey && !d.hostKey.confirmed ? 'Confirm the fingerprint.' : undefined;

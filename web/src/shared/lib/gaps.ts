@@ -1,4 +1,7 @@
-/** Where no line has a value between two that have: from the last known moment to the next, in seconds. */
+/**
+ * Returns the periods in which no line of a chart has a value. `t` has the time of each point, in seconds. A gap runs from the last point
+ * with a value to the next one, or to the end of the chart. The time before the first value is no gap.
+ */
 export function gapsOf(
   t: ArrayLike<number>,
   lines: readonly ArrayLike<number | null | undefined>[],
@@ -14,12 +17,12 @@ export function gapsOf(
     if (i - last > 1) out.push({ from: t[last] as number, to: t[i] as number });
     last = i;
   }
-  // The newest pieces may not be measured yet.
+  // Up to three empty points at the end are no gap, because they may not be measured yet.
   if (t.length - 1 - last > 3) out.push({ from: t[last] as number, to: t[t.length - 1] as number });
   return out;
 }
 
-/** Which values are known while those on both sides are not. */
+/** Returns the indexes of the values that have no value on either side. No line reaches them, so the chart draws them as dots. */
 export function alone(values: ArrayLike<number | null | undefined>): number[] {
   const known = (i: number) => values[i] !== null && values[i] !== undefined;
   return Array.from(values, (_, i) => i).filter((i) => known(i) && !known(i - 1) && !known(i + 1));

@@ -1,7 +1,9 @@
 //! Changes the settings that restored data needs, before its server starts.
 //!
 //! Data can act by itself: it may have scheduled jobs, or contact other servers. The engine's checks
-//! name the settings that stop this. They apply whenever a cluster gets the data of another one.
+//! name the settings that stop this. They are marked `only_in_copies`, and apply only when a
+//! cluster gets the data of another one. Other settings that the checks name, such as the database
+//! of `pg_cron`, apply to a cluster's own backups too.
 
 use crate::App;
 use mainstay_model::{

@@ -216,6 +216,8 @@ pub async fn replace_host(call: Call, id: String, request: dto::ReplaceHost) -> 
             format!("{} will lose its data and be rebuilt on host {}", node.name, new.name)
         }
     };
+    // The preview also announces the removal of a host that answers and is only drained here. The
+    // client removes that host with a second request, once its nodes have moved.
     let preview =
         Preview::default().also_all(nodes.iter().map(describe_node)).also(removal_sentence(&old));
     Ok(Plan::new(preview, async move {

@@ -305,7 +305,8 @@ pub async fn record(app: &App, mut report: Rehearsal) -> Result<()> {
     if report.error.is_none() {
         add_what_is_missing(app, &mut report).await?;
     }
-    // Without its report, the rehearsal would stay requested and run again.
+    // Errors of the next two calls are only logged. If they kept the report from being stored, the
+    // rehearsal would stay requested and run again.
     if let Err(e) = record_first_restore_tests(app, &report).await {
         tracing::warn!(
             inside = e.internal_detail,

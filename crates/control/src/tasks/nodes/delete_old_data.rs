@@ -30,6 +30,7 @@ pub async fn all(app: &App) -> Result<()> {
         let (Some(topology), Some(risk)) = (topology, &old_data.risk) else { continue };
         let Ok(node) = topology.node(&old_data.node) else { continue };
         let path = format!("nodes/{}/{}", node.id, old_data.label);
+        // `risk` begins with the node's name, as in "shop-1 has the only copy of …".
         let message = format!(
             "the old data of {risk}. It is kept in {path}, below Mainstay's data directory on the node's host; copy what you need from it, and then delete it with `mainstay disk free {} --replaced-data`",
             topology.cluster.name

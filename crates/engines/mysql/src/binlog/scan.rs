@@ -1,6 +1,8 @@
 //! Reads the primary's binary logs before they are copied, and lets the spool end before the first
 //! [unrepeatable](super::unrepeatable) statement. No archive has such a statement then, so no replay
 //! can give other rows because of it.
+//!
+//! The *spool* is the directory in which the copies of the logs wait to be archived.
 
 use super::{
     end::QUERY_EVENT,
@@ -197,6 +199,7 @@ fn find_statements(
         } else if let Some(table) = mapped_table(event.body) {
             tables.note_rows(table);
         } else if [TABLE_MAP, COMPRESSED_EVENT].contains(&event.kind) {
+            // The event's table is unknown, so no table can count as empty any more.
             tables.forget_empty();
         }
         Ok(true)

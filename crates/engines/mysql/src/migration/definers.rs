@@ -3,6 +3,9 @@
 //!
 //! An account that may name any definer could run code as an administrator. So each object is
 //! created again in a session of its own definer, who is no administrator.
+//!
+//! A *scratch server* is the isolated instance into which a trial loads the definitions, to find
+//! the statements that the cluster would refuse.
 
 use super::{
     account_plan::AccountPlan,

@@ -9,7 +9,7 @@ import { PlanText } from '~/shared/ui/PlanText';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { rekeyPlanQuery, useRekeyStorage } from '../queries';
 
-/** For a master key that somebody may have: what comes is written under others. */
+/** Confirms the change of a storage's master keys, which may be compromised. New backups then go to new repositories with new keys. */
 export function RekeyDialog({
   project,
   storage,

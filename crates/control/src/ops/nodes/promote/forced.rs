@@ -350,7 +350,8 @@ async fn fence_node(cx: &StepContext<App>, node: &Node, state: &State) -> Result
 }
 
 /// Undoes [`fence`]: fences a node again that was to be reinstated, releases the others, and starts
-/// the old primary if it was running.
+/// the old primary if it was running. Other nodes whose hosts do not answer are skipped, as in
+/// [`fence_node`]. An automatic promotion skips none, because it requires a real fence.
 async fn unfence(cx: &StepContext<App>, state: &State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     if topology.node(&state.node)?.is_fenced() {

@@ -1,5 +1,6 @@
 //! Runs retention for a cluster: announces deletions, carries out those that are due, and compares
-//! the storages with the list of backups.
+//! the storages with the list of backups. Also deletes the clusters whose time in the recycle bin
+//! is over.
 //!
 //! Deletions in a storage are suspended while its snapshots differ from that list (drift), and wait
 //! while it does not answer.

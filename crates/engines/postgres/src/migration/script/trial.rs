@@ -1,4 +1,5 @@
-//! The state of a trial of a dump.
+//! The state of a trial, which loads a dump without its rows and goes on after errors, to find the
+//! statements that the real load would fail on.
 
 use super::statement::Statement;
 use crate::migration::obstacles::Obstacles;
@@ -7,6 +8,7 @@ use tokio_postgres::error::DbError;
 
 pub(super) struct Trial {
     pub obstacles: Obstacles,
+    /// Whether `pg_restore` has generated the script, so that obstacles name no line.
     pub is_archive: bool,
     /// The tables whose rows were left out.
     pub unfilled: BTreeSet<String>,
@@ -17,8 +19,10 @@ impl Trial {
         Trial { obstacles: Obstacles::default(), is_archive, unfilled: BTreeSet::new() }
     }
 
-    /// Whether the real load may succeed where the trial has failed. Class 53 has the errors of a
-    /// server that is too small, and class 42 those in names, syntax and privileges.
+    /// Whether the trial itself may have caused the error, so that it is not reported. That is so
+    /// if the server is too small (SQLSTATE class 53), or if the rows that were left out may be the
+    /// cause. Missing rows do not explain an error in names, syntax or privileges (class 42). In a
+    /// `CREATE` or `ALTER`, they explain only the classes 2x, such as a violated constraint.
     pub fn is_own_fault(&self, statement: &Statement, e: &DbError) -> bool {
         let code = e.code().code();
         let is_definition = statement.starts_any(&["CREATE", "ALTER"]) && !code.starts_with('2');
