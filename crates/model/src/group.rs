@@ -94,6 +94,7 @@ impl GroupBackup {
         &self,
         parts: impl IntoIterator<Item = Option<&'a Backup>>,
     ) -> (GroupBackupStatus, Option<String>) {
+        // Records from before the field `is_consistent` existed have only their status.
         let is_consistent = self.is_consistent || self.status == GroupBackupStatus::Completed;
         if self.status == GroupBackupStatus::Running || !is_consistent {
             return (self.status, self.error.clone());

@@ -9,7 +9,9 @@ use sqlx::AnyConnection;
 #[derive(Default, Serialize, Deserialize)]
 pub struct StoredLineage {
     pub lineage: Lineage,
-    /// Whether Mainstay's own database was recovered since the live history began.
+    /// Whether Mainstay's own database was recovered since the cluster's data was last replaced.
+    /// The next restore then counts as a recovery from a lost machine, unless the cluster has
+    /// readable data.
     pub may_be_lost: bool,
 }
 

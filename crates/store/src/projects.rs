@@ -37,8 +37,7 @@ pub async fn by_name(conn: &mut AnyConnection, name: &str) -> Result<Project> {
     doc::read(&row.ok_or_else(|| Error::not_found("project", name))?)
 }
 
-/// Returns all rows, oldest first.
-/// Lists the projects of users, which [`ProjectId::SYSTEM`] is not.
+/// Lists all projects except [`ProjectId::SYSTEM`], oldest first.
 pub async fn list(conn: &mut AnyConnection) -> Result<Vec<Project>> {
     let rows = Query::new("SELECT doc FROM projects ORDER BY id").fetch_all(conn).await?;
     let mut projects: Vec<Project> = doc::read_all(&rows)?;

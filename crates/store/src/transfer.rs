@@ -19,8 +19,8 @@ struct Column {
     sql_type: String,
 }
 
-/// Replaces all rows of `to` by those that `from` has at one moment. Both must have the same
-/// tables.
+/// Replaces all rows of `to` by those that `from` has at one moment. A table that only one of
+/// them has is skipped without an error, so the caller must create all tables in `to` first.
 pub async fn transfer(from: &Store, to: &Store) -> Result<()> {
     let (postgres, sqlite) =
         if from.kind() == StoreKind::Postgres { (from, to) } else { (to, from) };
@@ -32,7 +32,6 @@ pub async fn transfer(from: &Store, to: &Store) -> Result<()> {
         .fetch_all(sqlite.pool())
         .await
         .map_err(error)?;
-    // Only the tables that both stores have are copied.
     columns.retain(|column| sqlite_tables.contains(&column.table));
     let begin = if from.kind() == StoreKind::Postgres {
         "BEGIN ISOLATION LEVEL REPEATABLE READ"

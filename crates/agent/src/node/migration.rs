@@ -377,8 +377,8 @@ impl Agent {
         Ok(Done {})
     }
 
-    /// Deletes the cluster's dump if `node` is its last node. Temporary nodes, as for a restore
-    /// test, are removed before that.
+    /// Deletes the cluster's dump if `node`, which is being removed, is the cluster's last node on
+    /// this host. So the removal of a temporary node, as after a restore test, leaves the dump.
     pub(crate) async fn remove_dump_if_last_node(&self, node: &Record) -> Result<()> {
         let plan = &node.plan;
         match self

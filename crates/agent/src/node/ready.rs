@@ -46,8 +46,8 @@ pub(crate) struct AwaitedInstance<'a> {
     /// How long the engine may show no progress, if that is longer than the agent's own limit.
     pub ready_within: Duration,
     pub progress: &'a Progress,
-    /// Whether this is a first attempt with new settings. Then a process that ends is not
-    /// restarted.
+    /// Whether this is a first attempt with new settings. Then the wait fails as soon as the
+    /// runtime has had to restart the process.
     pub is_trial: bool,
 }
 
@@ -217,6 +217,7 @@ impl Agent {
         let own_pid = self.config.runtime.inspect(&awaited.instance).await?.pid;
         match self.config.endpoint.foreign_listener(address, own_pid).await? {
             None => Ok(()),
+            // The listener may be the node's own second server process, its companion.
             Some((pid, _))
                 if self.config.runtime.inspect(&awaited.instance.companion()).await?.pid
                     == Some(pid) =>

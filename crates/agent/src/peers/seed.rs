@@ -3,7 +3,7 @@
 //! engine serves to its peers.
 //!
 //! A request's field `lent` names the set of files that is wanted. Without it, the node's whole
-//! data is sent, as in a backup.
+//! data is sent, as in a backup. A request with a `barrier` is the capture of a shard.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -34,7 +34,8 @@ use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
-/// The names under which a cold backup asks for a node's copy, or for the stopped node's own data.
+/// The values of `lent` in a backup of stopped nodes. The first asks for the copy of the data that
+/// was made on the node's disk during the stop, and the second for the stopped node's own data.
 pub(crate) const COPY_FILE_SET: &str = "mainstay/backup-copy";
 pub(crate) const STOPPED_FILE_SET: &str = "mainstay/stopped-data";
 

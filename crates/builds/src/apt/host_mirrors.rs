@@ -13,7 +13,8 @@ pub(super) fn find(ending: &str) -> Vec<Url> {
     let others = fs::read_dir("/etc/apt/sources.list.d").into_iter().flatten().flatten();
     let mut files: Vec<PathBuf> = others.map(|entry| entry.path()).collect();
     files.retain(|file| file.extension().is_some_and(|end| end == "list" || end == "sources"));
-    // Debian's installer writes the first, and its images the second.
+    // Debian's own sources are read first: its installer writes `sources.list`, and its images have
+    // `debian.sources`.
     files.sort_by_key(|file| !file.ends_with("debian.sources"));
     files.insert(0, "/etc/apt/sources.list".into());
     let texts = files.iter().filter_map(|file| fs::read_to_string(file).ok());

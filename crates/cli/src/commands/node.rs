@@ -56,7 +56,7 @@ async fn show_node(session: &Session, cluster: &ClusterId, node: &NodeId) -> Out
 async fn add(session: &Session, cluster: &str, body: AddNode) -> Outcome<()> {
     let request = routes::add_node(cluster, &body);
     if body.machine.is_some() {
-        session.announce(&request, true).await?;
+        session.announce(&request, /* costs_money */ true).await?;
     }
     session.perform_and_show(request).await?;
     note(format!("next: mainstay node list {cluster}"));

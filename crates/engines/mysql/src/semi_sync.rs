@@ -33,6 +33,7 @@ const TEN_YEARS_MS: u64 = 315_360_000_000;
 const COUNT_OTHER_READERS: &str = "SELECT COUNT(*) FROM information_schema.PROCESSLIST
  WHERE COMMAND LIKE 'Binlog Dump%' AND USER <> 'mainstay_replication'";
 
+/// Finds the writes that wait for a replica. Only MariaDB runs the text in `/*M! … */`.
 const WAITING_WRITES: &str = "FROM information_schema.PROCESSLIST
  WHERE STATE LIKE 'Waiting for semi-sync ACK%' /*M! AND TIME_MS > 50 */";
 
@@ -120,6 +121,7 @@ impl ReplicationMonitor for Monitor {
         if read_replica_status(&mut session, self.vendor).await?.is_some() {
             return Err(Error::conflict(ErrorCode::NotAPrimary, "the node is not the primary"));
         }
+        // The primary cannot name its replicas, so it knows none of their positions.
         Ok((read_log_end(&mut session, self.vendor).await?, BTreeMap::new()))
     }
 
@@ -161,6 +163,7 @@ impl ReplicationMonitor for Monitor {
             }
             return Ok(());
         }
+        // MySQL logs an empty transaction if it is given a GTID, so this one gets the next number.
         let server = session.scalar(ACTION, "SELECT @@server_uuid").await?;
         let number = mysql::gtid::highest_number(&end.text, &server) + 1;
         let empty = format!("SET gtid_next = '{server}:{number}'; BEGIN; COMMIT");

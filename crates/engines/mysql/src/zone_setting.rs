@@ -1,4 +1,5 @@
-//! Applies `time_zone`, which a server accepts by name only after the zones were loaded.
+//! Applies `time_zone`, which a server accepts by name only after the zones were loaded. The
+//! configuration file gets `time_zone` and `sql_mode` as quoted values.
 
 use crate::{
     connect::{Session, literal},
@@ -19,8 +20,8 @@ pub(super) fn to_config_line(node: &Node, (name, value): ConfigLine) -> Option<C
     }
 }
 
-/// The file that is written once the zones are loaded. It is in no backup and in no copy for a
-/// replica.
+/// The empty file that `defaults` writes once the zones are loaded. It is in no backup and in no
+/// copy for a replica, so such a node starts without its named zone, and gets it from [`set_zone`].
 pub(super) fn marker_file(node: &Node) -> std::path::PathBuf {
     node.paths.data.join("mainstay-time-zones")
 }

@@ -117,7 +117,9 @@ async fn link_segments<'a>(
     Ok(LinkedWal { dir, timeline, segment_bytes, range: backup_end..last_begin + segment_bytes })
 }
 
-/// Returns the settings of the target, and the time of its transaction if it is one.
+/// Returns the recovery settings that stop after the last transaction that ended by `until`, and
+/// the time of that transaction. If there is none, they stop at the end of the backup. They are
+/// empty if no WAL record follows the backup.
 async fn find_target(
     node: &Node,
     wal: &LinkedWal<'_>,

@@ -1,5 +1,8 @@
 //! Checks that the server accepts the cluster's login. Only `root` can change a password, so the
 //! additional users, each of which would cost a bcrypt hash, are not tried.
+//!
+//! etcd has no extensions. In their place it reports whether a user is limited to key prefixes,
+//! because some security advisories apply only then.
 
 use super::{
     Etcd,

@@ -238,8 +238,8 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
         files.into_iter().chain([("ca.pem", ca), ("node.pem", certificate), ("node.key", key)]);
     let security = initial_security_files(node)
         .map(|(name, text)| private_file(dir.join("opensearch-security").join(name), text));
-    // All nodes on a host write a snapshot into the directory of one node, which may be added
-    // later.
+    // In a backup, all nodes on a host write the snapshot into the directory of one of them. That
+    // node may be added after this one has started, so the sandbox gets the directory of all nodes.
     let nodes_dir = node.paths.root.parent().unwrap_or(&node.paths.root);
     let spec = node
         .instance_spec("java", java_arguments(node, heap.trim_end_matches('b')), "opensearch.log")

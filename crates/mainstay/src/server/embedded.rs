@@ -1,4 +1,5 @@
-//! A Mainstay server that runs inside a command, for as long as the command needs it.
+//! A Mainstay server that runs inside a command, for as long as the command needs it. The gateway
+//! outlives that server, so the command stops it separately if no database needs it.
 
 use super::{config::Config, data_dir::token_path, runtime::open_runtime, up};
 use mainstay_control::App;

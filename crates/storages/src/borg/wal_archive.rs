@@ -31,7 +31,8 @@ pub const REPOSITORY_SUFFIX: &str = ".log";
 /// Each upload stores the last chunk again, which favours small chunks. But each chunk is an entry
 /// in the index.
 const CHUNKING: Chunking = Chunking::Fixed(256 << 10);
-/// Used after damage. The largest of these chunks is as large as the smallest of the usual ones.
+/// Used after damage, so that Borg does not reuse a damaged chunk. Borg cuts chunks of half to four
+/// times the given size, so the largest of these is as large as the smallest of [`CHUNKING`].
 const ALTERNATIVE_CHUNKING: Chunking = Chunking::Fixed(32 << 10);
 /// Each change adds two files to the repository, and only a compaction removes them.
 const DELETIONS_PER_COMPACTION: usize = 30;

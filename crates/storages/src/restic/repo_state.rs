@@ -41,7 +41,9 @@ pub struct RepoState {
     pub(super) replaced_lock_seen_at: OnceLock<Instant>,
     /// Whether the storage refuses to delete lock files, so that no more are written.
     pub(super) cannot_remove_locks: AtomicBool,
+    /// Whether index files are being merged in the background.
     pub(super) is_merging: AtomicBool,
+    /// When this process last pruned the repository, which decides when the next prune is due.
     pub(super) pruned_at: Mutex<Option<Timestamp>>,
 }
 

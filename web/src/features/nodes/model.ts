@@ -3,7 +3,10 @@ import { sizeText } from '~/features/clusters/create';
 import { nodeStatus, roleText } from '~/shared/lib/nodes';
 import { lookOf } from '~/shared/lib/statuses';
 
-/** What to mind before a loss is accepted, by the kind of the planned operation, or else by the code of the refusal. */
+/**
+ * Returns the warning below the checkbox that allows a promotion to lose data. `kind` is the operation in the server's plan. If the server
+ * has refused to make a plan, its error `code` decides.
+ */
 export function promotionHint(kind: string | undefined, code: string | undefined): string {
   // A planned promotion hands over from a primary that answers, and loses only what is not replicated.
   const isPlanned = kind ? kind === 'promote' : code === 'would_lose_data';
@@ -24,7 +27,7 @@ export const planName = (n: Node): string =>
 
 export type Edge = 'streaming' | 'catching_up' | 'no_news';
 
-/** Solid, dashed or dotted: what is known of the way from the primary. */
+/** Returns the state of replication to the node. The topology draws `streaming` solid, `catching_up` dashed and `no_news` dotted. */
 export function edge(n: Node): Edge {
   // One of several primaries has no lag.
   const lag = n.role === 'primary' ? 0 : n.lag_bytes;

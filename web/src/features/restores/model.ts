@@ -82,8 +82,8 @@ export function neighbour(
 }
 
 /**
- * Returns the backup to preselect: `latest`, which the server names as only it knows whose data was replaced. Without that, it is the
- * newest completed one that is not suspicious, or else any restorable one.
+ * Returns the backup to preselect: the one with the ID `latest`. The server chooses that one, because only the server knows which backups
+ * hold data that was replaced since. Without it, this returns the newest completed one that is not suspicious, or else any restorable one.
  */
 export const newestGood = (
   backups: readonly Backup[],

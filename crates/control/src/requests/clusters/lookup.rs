@@ -1,4 +1,4 @@
-//! Finds the cluster that a request names.
+//! Finds the cluster that a request names, and computes its ETag.
 
 use crate::{App, requests::call::etag};
 use mainstay_model::{

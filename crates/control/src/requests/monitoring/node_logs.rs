@@ -32,8 +32,8 @@ pub async fn show_logs(call: Call, id: String, node: String) -> Result<dto::Logs
     require_filterable_log(app, &cluster, &filter).await?;
     let topology = topology::load(app, &cluster.id).await?;
     let node = find(&topology, &node)?;
-    // An attached cluster is asked only for the last lines, if the request has no filter and no
-    // cursor.
+    // An attached cluster is one that Mainstay only backs up. Without a filter and a cursor, its
+    // log is not searched: the last lines are returned as they are.
     let is_plain = cursor.is_none()
         && filter == LogFilter { hides_queries: filter.hides_queries, ..LogFilter::default() };
     let LogSearchResult { entries, matches, cursor } = if is_plain && cluster.setup.attached {
@@ -46,6 +46,7 @@ pub async fn show_logs(call: Call, id: String, node: String) -> Result<dto::Logs
     };
     let mut lines: Vec<String> =
         entries.iter().flat_map(|entry| entry.text.lines()).map(Into::into).collect();
+    // Unlike `is_plain`, this is false even for a filter parameter that has its default value.
     let is_unfiltered = LOG_FILTERS.iter().all(|(name, _)| query.get(name).is_none())
         && query.get("cursor").is_none();
     if is_unfiltered {

@@ -19,7 +19,8 @@ pub async fn show_me(visitor: Visitor) -> Result<dto::Me> {
     view(&visitor, visitor.known()?).await
 }
 
-/// Describes `actor`, who can be newer than the visitor's own.
+/// Describes the signed-in user or the token. The caller passes `actor`, because the one in
+/// `visitor` was loaded before the request signed the user in or changed the profile.
 pub async fn view(visitor: &Visitor, actor: &Actor) -> Result<dto::Me> {
     let projects = projects::list(&visitor.app).await?;
     let roles = projects
@@ -45,8 +46,8 @@ pub async fn view(visitor: &Visitor, actor: &Actor) -> Result<dto::Me> {
     })
 }
 
-/// Describes a user who has accepted a link, and has no rights before signing in with a second
-/// factor.
+/// Describes a user who has accepted a one-time link, such as an invitation, and has no rights
+/// before signing in with a second factor.
 pub fn view_without_session(visitor: &Visitor, user: User) -> dto::Me {
     dto::Me {
         kind: "user".into(),

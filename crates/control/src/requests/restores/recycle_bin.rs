@@ -68,7 +68,8 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
 }
 
 /// Chooses the backup to restore from: the latest of the final backup and the good ones, from the
-/// live history if that has any. The last resort is a backup that is restorable but not good.
+/// live history (data that no restore or upgrade has replaced) if that has any. The last resort is
+/// a backup that is restorable but not good.
 pub async fn choose_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
     let inventory = offsite::load_inventory(&mut *app.store.read().await?, &cluster.id).await?;
     let all = &inventory.backups;
@@ -207,7 +208,8 @@ async fn undelete(
     cluster.phase_reason = Some("being restored from the recycle bin".into());
     cluster.read_write.port = entry.default_port;
     cluster.read_only = None;
-    // The cluster is no copy any more: its backups are of data that was changed already.
+    // This also drops `setup.copy`. A cluster that was a copy of another one comes back as an
+    // ordinary cluster, as its backups already have the data that was changed for the copy.
     cluster.setup = deleted.setup.clone().for_new_nodes();
     protection::restored_access(app, &deleted.id, None).await?.apply_to(&mut cluster);
     let nodes = clusters::new_node_records(app, &mut cluster, shards, nodes_per_shard, &[]).await?;

@@ -105,7 +105,8 @@ async fn usual_storages(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageR
 }
 
 /// The storages to try for a backup that an operation needs: the usual ones, then `local`. While a
-/// standby leads, the directories of the first host are out of reach and come last.
+/// standby control plane leads (`is_default_storage_elsewhere`), the directories of the first host
+/// are out of reach, so the off-site storages come first.
 pub(crate) async fn preferred_storages(app: &App, cluster: &ClusterId) -> Result<Vec<StorageRow>> {
     let mut conn = app.store.read().await?;
     let cluster = store::clusters::get(&mut conn, cluster).await?;

@@ -85,6 +85,7 @@ pub(crate) async fn send_mode(app: &App, topology: &Topology, access: ClientAcce
     // The lock keeps the task `leaders`, which may have found the cluster idle, from sending an
     // older mode afterwards.
     let _lock = app.failover.locks.acquire(id).await;
+    // That task must send the members again, as its record of what it has sent is now outdated.
     app.failover.last_sent.lock().values_mut().for_each(|sent| _ = sent.members.remove(id));
     let members = build_members(app, topology, &hosts::all(app).await?, access).await?;
     app.agent

@@ -41,6 +41,7 @@ export function AddHostDialog({
   const [noEtcd, setNoEtcd] = useDraft('host-no-etcd', false);
   const [ssh, setSsh] = useDraft('host-ssh', NO_SSH, SSH_SECRETS);
   const [machine, setMachine] = useDraft<MachineDraft>('host-machine', {});
+  // The choice of a machine to rent. It is `undefined` with the other methods, and if there are no providers.
   const rented = useRented(project, method === 'provider' ? machine : undefined);
   const [token, plan, add] = [
     useCreateHostToken(project),

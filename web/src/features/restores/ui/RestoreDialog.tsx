@@ -137,6 +137,7 @@ function RestoreForm({
     asked.restore === 'newest'
       ? newestGood(backups, cluster.recoverability.backup)
       : backups.find((b) => b.id === asked.restore);
+  // Once the restore is sent, its own new cluster may be in the list. The name must not count as taken then, and planning stops too.
   const fault = where === 'new' ? nameFault(name, isSent(run) ? [] : taken, project) : undefined;
   // A chosen time replaces the backup. An invalid time gives neither, and so no request.
   const source =

@@ -34,7 +34,7 @@ export function PlanSection({
   const [parameters, setParameters] = useState<readonly QueryParameter[]>([]);
   const [values, setValues] = useDraft<Readonly<Record<number, string>>>(`plan-${id}-values`, {});
   const [statement, setStatement] = useDraft(`plan-${id}-statement`, '');
-  // A restored statement replaces the query's text, so it must be in view.
+  // A statement from a saved draft is planned in place of the query's text, so its section starts open.
   const [isRestored] = useState(statement !== '');
   const plan = explain.data;
   const needsValues = plan?.needs_values ?? false;

@@ -40,6 +40,7 @@ fn is_binary(column: &Column) -> bool {
 }
 
 /// Returns the expressions for the [`ParentRow`] of the row `p`, whose table has the columns `all`.
+/// `hashed` names the columns that are compared by a hash of their value.
 fn parent_row(key: &[Column], hashed: &[String], all: &[Column]) -> String {
     let mut values = vec![];
     for column in key {
@@ -101,6 +102,7 @@ async fn problem(
     );
     let grouped = Vec::from_iter(aliases.iter().map(|alias| format!("c.{alias}")));
     let is_parent = has_values("p", &key.parent_columns, &grouped);
+    // The column `mainstay_row` numbers the rows of the staged table.
     let last = number(cluster, &format!("SELECT MAX(mainstay_row) FROM {}", table.name)).await?;
     for first in (1..=last).step_by(PARENTS_PER_QUERY) {
         // Selects each live parent of this batch of staged rows, with its number of children.

@@ -2,7 +2,8 @@
 //!
 //! The cluster's user runs the dump's statements on its own objects, in their order, so each role
 //! that they name is created without a login. The definitions of roles are only noted. At the end,
-//! the result counts as the rights of a source, and is mapped like those.
+//! [`Accounts::into_rights`] describes the result as if it had been read from a running source
+//! server, so that its roles are mapped to the cluster's in the same way.
 
 use super::statement::{Statement, accounts::AccountAction};
 use crate::{
@@ -59,6 +60,7 @@ pub(super) struct Accounts<'a> {
     pub acting: Option<String>,
     /// The grants and revocations, which are repeated for objects that are not the user's.
     grants: Vec<String>,
+    /// Whether [`SHARE_SCHEMAS`] has run since the last new owner, new schema or rollback.
     are_schemas_shared: bool,
     are_tables_shared: bool,
 }
@@ -83,7 +85,8 @@ impl<'a> Accounts<'a> {
         })
     }
 
-    /// Replaces the session, which has the encoding that the database had when it began.
+    /// Opens a new session after the database has taken the dump's locale. The old session would
+    /// keep the previous encoding.
     pub async fn reconnect(&mut self) -> Result<()> {
         self.admin = connect(self.node).await?;
         Ok(())
@@ -328,6 +331,7 @@ impl<'a> Accounts<'a> {
         let has_foreign = rights.objects.iter().any(|objects| rights.is_foreign(objects));
         let mut begin =
             "BEGIN; SET LOCAL search_path = pg_catalog, public, extensions;".to_string();
+        // With `--into`, the migration has revoked this default privilege to keep clients out.
         if self.node.migration.database.is_some() {
             begin += &format!("GRANT CONNECT ON DATABASE {database} TO PUBLIC");
         }

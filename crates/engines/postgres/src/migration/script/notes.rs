@@ -9,6 +9,7 @@ const MAX_REASONS: usize = 100;
 pub(super) struct Notes {
     /// Each reason, with its first statement and the number of further ones.
     left_out: Vec<(String, String, u64)>,
+    /// Complete notes that are not grouped by a reason. They are reported first.
     pub others: Vec<String>,
 }
 
