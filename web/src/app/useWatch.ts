@@ -41,7 +41,7 @@ function useRefetchAfterOperations(project: string, operations: readonly Operati
     const ended = operations.filter((operation) => !active(operation));
     known.current = { project, ended: new Set(ended.map(({ id }) => id)) };
     if (before?.project !== project) return;
-    // A short operation has ended before it is first seen.
+    // A short operation is never seen running, so the ended ones are compared with those that had ended before.
     const justEnded = ended.filter(({ id }) => !before.ended.has(id));
     if (justEnded.length === 0) return;
     void client.invalidateQueries({ queryKey: [project, 'clusters', 'part'] });
@@ -62,6 +62,7 @@ function useAnnounceResults(operations: readonly Operation[] | undefined) {
       const { id } = operation;
       if (!mine.has(id) || active(operation) || announced.has(id)) continue;
       announced.add(id);
+      // An operation whose cluster has its operation bar on the page gets no notification.
       if (!hasBar(operation) && !endedQuietly(operation)) announce(operation);
     }
   }, [operations, mine]);

@@ -78,8 +78,8 @@ impl Agent {
         if self.is_etcd_answering() != Some(false) {
             return Ok(());
         }
-        // Without a majority of etcd, hosts that reach each other still serve. A peer that refuses
-        // the call counts as reachable.
+        // Without a majority of etcd, hosts that reach each other still serve. The cheap call below
+        // is only a ping: its answer is ignored, and a peer that refuses it counts as reachable.
         let peers: Vec<_> = self.failover.peers.lock().values().cloned().collect();
         let is_reachable = |peer: mainstay_rpc::AgentClient| async move {
             !peer

@@ -1,6 +1,9 @@
 //! Runs the additional checks of a restore test: the engine's own tools, the user's assertions, and
-//! the log of the temporary instance. A wrong result is a failed check, and a check that could not
-//! run is absent. The caller decides what that means.
+//! the log of the temporary instance. A wrong result is a failed check. A check that could not run
+//! is reported as skipped, or as an error. The caller decides what that means.
+//!
+//! It also runs and validates assertions on live nodes, and finds in an instance's log why it
+//! failed.
 
 use crate::{
     agent::{Agent, CallContext},

@@ -1,5 +1,5 @@
-//! Limits of request fields beyond their types, for the document: lengths, patterns, ranges and
-//! fixed words. The limits are enforced elsewhere.
+//! Limits of request fields and query parameters beyond their types, for the OpenAPI document:
+//! lengths, patterns, ranges and allowed values. The limits are enforced elsewhere.
 
 use FieldConstraint::{Form, Length, Range};
 use mainstay_model::{

@@ -1,4 +1,5 @@
-//! The series of topics, consumer groups, queues and indices. The encoder escapes their names.
+//! The Prometheus series of topics, consumer groups, queues and indices, for `GET /metrics`. Their
+//! names become label values, which the encoder escapes.
 
 use super::families::{Families, Labels};
 use mainstay_model::objects::{

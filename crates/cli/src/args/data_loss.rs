@@ -5,7 +5,8 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 
 const ID: &str = "allow_data_loss";
 
-/// Each noun with its verbs whose routes are `lossy`.
+/// The commands that get the option, as each noun with its verbs. The API's table of routes marks
+/// their routes as `lossy`, so that they accept `?allow_data_loss=true`.
 const COMMANDS: [(&str, &[&str]); 6] = [
     ("backup", &["create"]),
     ("cluster", &["delete", "repair", "resize", "restart", "resync", "stop", "upgrade"]),
@@ -31,7 +32,7 @@ fn with_option(verb: Command) -> Command {
         .long("allow-data-loss")
         .action(ArgAction::SetTrue)
         .help("Go on even if rows of unlogged or MEMORY tables, or messages, are lost");
-    // Work in a window is unattended, and so never accepts a loss.
+    // Work in a maintenance window is unattended, and so never accepts a loss.
     let has_window = verb.get_arguments().any(|other| other.get_id() == "window");
     verb.arg(if has_window { option.conflicts_with("window") } else { option })
 }

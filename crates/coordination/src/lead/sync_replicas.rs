@@ -10,6 +10,8 @@ use mainstay_model::{
 use std::collections::BTreeSet;
 
 impl FailoverMachine {
+    /// Returns the replicas that the primary must wait for. In sync mode there are none unless one
+    /// was recently caught up, so that writes go on without a replica.
     fn required_sync_replicas(&mut self, members: &ClusterMembers, now: u64) -> BTreeSet<NodeId> {
         let remote_nodes = self.eligible_nodes(members);
         match members.replication {
@@ -26,7 +28,8 @@ impl FailoverMachine {
     }
 
     /// Whether the engine was last seen as a primary in the replication mode of `members`. This is
-    /// always true while the leader key controls the mode.
+    /// always true while `durable.led` is set: the node then leads through etcd, and the control
+    /// plane does not decide the roles.
     pub fn keeps_mode(&mut self, members: &ClusterMembers, now: u64) -> bool {
         if self.durable.led.is_some() {
             return true;

@@ -78,6 +78,8 @@ pub(super) async fn lock_waits(node: &Node, session: &mut Session) -> Result<Vec
         .collect())
 }
 
+// The MySQL engine uses this implementation too. Query texts are read with one character more than
+// `MAX_QUERY_CHARS`, so that the agent can tell which ones to mark as truncated.
 #[async_trait]
 impl WorkloadInspector for MariaDb {
     async fn sessions(&self, node: &Node) -> Result<Vec<DbSession>> {

@@ -47,7 +47,9 @@ pub(crate) async fn password_state(node: &Node) -> Result<PasswordState> {
         .query_opt_scalar(MARKER_QUERY, &[])
         .await
         .map_err(sql(ACTION))?;
-    // There is no row without the table, and a NULL for a table without a marker.
+    // There is no row without the table, and a NULL for a table without a marker. A migration
+    // removes the marker, so that the password is set only after the server has upgraded the
+    // imported schema.
     Ok(match marker {
         None | Some(None) => PasswordState::NoSchema,
         Some(Some(stored)) if stored == password_marker(node) => PasswordState::Set,

@@ -74,7 +74,7 @@ pub(crate) async fn run(config: Config) -> Result<()> {
                 up::UpOutcome::ToRestart(reason) => (reason, String::new()),
             }
         }
-        // A former standby, to whose file the database has returned.
+        // The first host, whose database has moved from PostgreSQL back into its SQLite file.
         (Some(control_plane), _) if control_plane.shared.url.is_none() => {
             let config = control_plane.lead(config, &dir)?;
             match up::run(config, Some((control_plane, None)), shutdown).await? {
@@ -214,9 +214,9 @@ async fn renew_lease(
     }
 }
 
-/// Watches the lease as a standby, and returns when this host has begun a term, or with `None` when
-/// a rescue has put the database into its file. The configuration is read each time, as a running
-/// host can become a standby or stop being one.
+/// Watches the lease as a standby, and returns when this host has begun a term. Returns `None` when
+/// `mainstay control-plane rescue` has moved the database into this host's SQLite file. The
+/// configuration is read each time, as a running host can become a standby or stop being one.
 async fn stand_by(data_dir: &Path) -> Option<TermStart> {
     // The database's URL and the lease there, kept for as long as the URL stays the same.
     let mut connected = None;

@@ -1,4 +1,5 @@
-//! With the switch [`ATTACHED`], `memo` is an engine whose clusters run without Mainstay.
+//! While a test has the fault switch [`ATTACHED`] on, the fake engine `memo` ([`Style::Pausing`])
+//! acts as an engine whose clusters run without Mainstay, which only backs them up.
 
 use super::{FakeEngine, Style};
 use async_trait::async_trait;

@@ -6,16 +6,20 @@ import type { NodeSize, Operation, Plan, SetMaintenanceWindow } from '~/api/sche
 import { clusterQuery, type Planned } from '~/features/clusters';
 import { trackOperation } from '~/features/operations';
 
+/** A resize or a restart of a cluster, and when it runs. */
 export interface Wanted {
   /** Without it, the cluster is restarted. */
   size?: NodeSize;
-  /** Without it, now. */
+  /** The days and times in which the work runs. Without them, it starts now. */
   window?: string;
 }
 
 export const timeZone = (): string => new Intl.DateTimeFormat().resolvedOptions().timeZone;
 
-/** Without a key it is a dry run. */
+/**
+ * Starts or schedules the resize or restart. Without `key`, the idempotency key, this is a dry run that returns a plan. `tag` is the
+ * cluster's ETag from when that plan was made.
+ */
 function send(
   project: string,
   id: string,

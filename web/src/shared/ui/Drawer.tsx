@@ -10,7 +10,7 @@ interface Props {
   wide?: boolean;
 }
 
-/** The detail of a row, from the right; a sheet of its own on a phone. Its address is the caller's. */
+/** A panel that opens from the right, and has the full width on a phone. It does not change the URL; a caller does that if needed. */
 export function Drawer({ opened, onClose, title, children, wide }: Props) {
   const small = useMediaQuery('(max-width: 767px)') ?? false;
   return (

@@ -5,7 +5,7 @@ import { Message } from './Message';
 import { PlannedSteps } from './StepList';
 import { Sentence } from './Sentence';
 
-/** What the server says it would do: what it comes to, what to mind, and the steps. */
+/** Shows the plan that a dry run has returned: its summary, its warnings and its steps. */
 export function PlanText({
   plan,
   steps = true,

@@ -55,7 +55,7 @@ struct HostShutdown<'a> {
 }
 
 /// Hands over the primaries of the host that is shutting down. `key` is its ID, or `None` for the
-/// first host. Returns sentences for the host's journal.
+/// first host. Returns the sentences that `mainstay down --hand-over` prints on that host.
 pub async fn hand_over(app: &App, key: Option<HostId>) -> Result<Vec<String>> {
     let all = hosts::all(app).await?;
     let host = all
@@ -188,9 +188,10 @@ impl HostShutdown<'_> {
         })
     }
 
-    /// Fails if a promotion would lose data that the primary's files keep over the shutdown, and then
-    /// pauses automatic failover, which would lose it too. Returns whether the engine's volatile data
-    /// ends with the shutdown instead, so that only a promotion can save any of it.
+    /// Protects volatile data, such as the rows of unlogged tables. Returns `true` if the engine
+    /// loses such data at a stop anyway, so that the promotion may accept a loss. Otherwise the
+    /// primary's files keep the data. If a promotion would then lose some, this pauses automatic
+    /// failover, which would lose it too, and fails.
     async fn keep_volatile_data(&self, topology: &Topology, primary: &Node) -> Result<bool> {
         let cluster = &topology.cluster;
         if data_loss::kind_lost_by(self.app, cluster, Disruption::Stop).await?.is_some() {
@@ -325,16 +326,16 @@ async fn wait_for_promotion(
 fn have_hosts_caught_up(app: &App, topology: &Topology) -> bool {
     let leaving = shutdowns::nodes_shutting_down(app, topology);
     // In strict mode the primary never gives up its last replica.
-    let does_without = |key: &LeaderRecord| {
-        key.paused
-            || key.replication == ReplicationMode::Strict
-            || key.candidates.is_disjoint(&leaving)
+    let is_settled = |record: &LeaderRecord| {
+        record.paused
+            || record.replication == ReplicationMode::Strict
+            || record.candidates.is_disjoint(&leaving)
     };
     let synced = app.failover.synced.lock();
     let Some(cluster_state) = synced.clusters.get(&topology.cluster.id) else { return false };
     cluster_state.leaving == leaving
         && cluster_state.topology.cluster.primary == topology.cluster.primary
-        && cluster_state.record.as_ref().is_none_or(does_without)
+        && cluster_state.record.as_ref().is_none_or(is_settled)
 }
 
 async fn write_audit_entry(app: &App, host: &Host, messages: &[String]) -> Result<()> {

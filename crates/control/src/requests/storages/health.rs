@@ -112,6 +112,8 @@ async fn wal_failures(
             if cluster.deleted_at.is_none()
                 && cluster.pitr.is_some_and(|config| config.storages.contains(&storage))
             {
+                // Uploads count as being retried only while the cluster runs and its WAL is still
+                // received. `archive.last_error` is about receiving, not about a storage.
                 let is_ongoing =
                     cluster.desired_state == DesiredState::Running && archive.last_error.is_none();
                 let sentence = format!(

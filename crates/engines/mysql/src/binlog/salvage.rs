@@ -150,8 +150,9 @@ pub(crate) async fn read_log_end(
     tokio::task::spawn_blocking(move || log_end(&data)).await.map_err(Error::internal)?
 }
 
-/// Has a replica of MariaDB replay the log in `lost`, after its relay log. Returns `None` if that
-/// log is of another history, or lacks transactions itself.
+/// Has a replica of MariaDB replay the binary log in `lost`, the failed primary's data directory,
+/// after its relay log. Returns `None` if that log is of another history, or lacks transactions
+/// itself.
 pub(crate) async fn mariadb(node: &Node, lost: &Path) -> Result<Option<SalvagedWal>> {
     let mut session = admin_session(node).await?.with_long_timeout();
     let Some(status) = read_replica_status(&mut session, Vendor::MariaDb).await? else {
@@ -176,6 +177,7 @@ pub(crate) async fn mariadb(node: &Node, lost: &Path) -> Result<Option<SalvagedW
     if newest_gtid(&mut session, "SELECT @@gtid_slave_pos").await? == Some(last) {
         return Ok(Some(salvaged));
     }
+    // The replay may change `slave_exec_mode`, so the value is set back afterwards.
     let mode = session.scalar(ACTION, "SELECT @@GLOBAL.slave_exec_mode").await?;
     tail.stage(node, &mut session).await?;
     session.run(ACTION, "STOP SLAVE").await?;

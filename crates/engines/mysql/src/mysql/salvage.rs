@@ -18,8 +18,8 @@ use mainstay_drivers::{
 };
 use std::path::Path;
 
-/// Has the replica replay the log in `lost`, after its relay log. Returns `None` if that log is not
-/// its primary's, or lacks transactions itself.
+/// Has the replica replay the binary log in `lost`, the failed primary's data directory, after its
+/// relay log. Returns `None` if that log is not its primary's, or lacks transactions itself.
 pub(super) async fn run(node: &Node, lost: &Path) -> Result<Option<SalvagedWal>> {
     let mut session = admin_session(node).await?.with_long_timeout();
     let Some(status) = replica_status(&mut session).await? else { return Ok(None) };

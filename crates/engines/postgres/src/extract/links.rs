@@ -1,5 +1,8 @@
 //! A table's links to the rest of its database, which a dump of the table lacks: parent tables,
 //! publications and sequences.
+//!
+//! The table is copied from a backup into a running cluster. A *note* names something that the copy
+//! lacks. It is not a whole sentence, as the user reads it in the result's list `left_out`.
 
 use super::{
     super::connect::{Session, ident, literal, sql},
@@ -76,8 +79,8 @@ pub(super) fn attach_schema(spec: &ExtractSpec) -> String {
 }
 
 /// Tests whether each parent accepts the copy, and stores the statements for those that do. Returns
-/// a note for each other. `owner` is no superuser, as attaching runs the functions of a
-/// partition key.
+/// a note for each parent that refuses it. `owner` is no superuser, as attaching runs the functions
+/// of a partition key.
 pub(super) async fn plan_attaching(
     cluster: &Session,
     owner: &Session,

@@ -1,6 +1,7 @@
-//! Removes from a copy with another name what would let it affect live tables. A foreign key makes
-//! deletes there fail or cascade, triggers and rules write there, and a default takes numbers from
-//! their sequences. This happens in the isolated instance, before the table is copied.
+//! A table that is copied from a backup under another name must not affect the live tables, so its
+//! links to them are removed. A foreign key would make deletes in them fail or cascade, triggers
+//! and rules would write to them, and a default would take numbers from their sequences. This
+//! happens in the temporary instance that runs on the backup, before the table is copied.
 
 use super::{PARTITION_TREE, execute_atomically, schema_comment, staging::comment_statement};
 use crate::{

@@ -44,7 +44,8 @@ pub(super) struct State {
 
 impl State {
     /// Reads the state, which leaves the session unusable. `cluster_names` are the custom
-    /// parameters that other sessions have used.
+    /// parameters that other sessions have used. `unnamed` is the body of the client's last Parse
+    /// message without a statement name.
     pub(super) async fn read(
         node: &mut NodeExchange<'_>,
         mut custom: CustomParameters,
@@ -70,6 +71,8 @@ impl State {
         Ok(State { limits, settings, statements: Statements::read(node, unnamed).await? })
     }
 
+    /// Recreates the state in a new session. Fails unless its settings and prepared statements then
+    /// equal the old ones.
     pub(super) async fn apply(self, node: &mut NodeExchange<'_>) -> Result<(), PinReason> {
         let defaults = disable_limits(node).await?;
         self.settings.apply(node).await?;

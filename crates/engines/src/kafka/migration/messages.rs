@@ -101,8 +101,8 @@ pub(super) struct MessageReader<'a, S> {
 
 impl<'a, S: BrokerSet> MessageReader<'a, S> {
     pub fn new(side: &'a S, partition: Partition, span: Range<i64>) -> Self {
-        // Messages that were deleted before the span was read have no copy, so they must not count
-        // as a gap that excuses a surplus copy.
+        // `alignment` accepts one extra message in the target for each offset that the source has
+        // deleted. Offsets before the span were never copied, so they must not count as deleted.
         let filter = CommittedFilter { seen_end: span.start, span, ..CommittedFilter::default() };
         MessageReader { side, partition, connection: None, filter }
     }

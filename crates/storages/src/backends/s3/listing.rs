@@ -13,11 +13,12 @@ pub struct ListedObject {
     pub modified: SystemTime,
 }
 
+/// Whether the key is that of a restic repository's `config` file.
 pub fn is_config(key: &str) -> bool {
     key.rsplit('/').next() == Some("config")
 }
 
-/// Returns `None` if the last part of the key is not an ID.
+/// Returns `None` if the last part of the key is not a restic ID, the hash that names an object.
 pub fn to_object(listed: ListedObject) -> Option<Object> {
     Some(Object {
         id: listed.key.rsplit('/').next()?.parse().ok()?,

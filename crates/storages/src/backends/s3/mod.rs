@@ -176,7 +176,8 @@ impl Objects for S3 {
     fn destroy(&self) -> Result<()> {
         self.client.block_on(async {
             self.delete(&self.key(FileType::Config, &Id::default())).await?;
-            // The tombstone shows later that Mainstay itself deleted the repository. An error is
+            // The tombstone is deleted again below. In a bucket with versioning its old version
+            // stays, and shows `deletions` that Mainstay itself deleted the repository. An error is
             // ignored: a full bucket refuses the write, and must still be emptied.
             let _ = self
                 .client

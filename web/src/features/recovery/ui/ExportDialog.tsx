@@ -9,9 +9,9 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { useExportKey, useExportKit } from '../queries';
 import { KeyShown, save } from './KeyShown';
 
-/** The key alone, or with all that reaches the storages. */
+/** Exports the project's recovery key, either alone or as the project kit, which also has the storages' addresses and credentials. */
 export function ExportDialog({ project, onClose }: { project: string; onClose: () => void }) {
-  // The key alone does not find the backups after the loss of this machine.
+  // The kit is the default, as the key alone does not say where the backups are after the loss of this machine.
   const [whole, setWhole] = useState(true);
   const key = useExportKey(project);
   const kit = useExportKit(project);

@@ -108,7 +108,8 @@ function Editor({
   tag,
   reload,
 }: Props) {
-  // A parameter of the application can be a secret, so only those of the engine are stored.
+  // A custom parameter, such as `app.tenant`, can hold a secret. So all but the engine's own parameters are named to `useDraft` as
+  // secrets, which it does not store in the browser.
   const isOfEngine = (name: string) => listed.some((p) => p.name === name && !p.custom);
   const [draft, setDraft] = useDraft<Readonly<Record<string, string | null>>>(
     'parameters',
