@@ -3,6 +3,8 @@
 //!
 //! The copy is written under a staging name and renamed atomically, so that clients never see half
 //! of it. The object that it replaces is kept until the whole operation has succeeded.
+//!
+//! [`RowRestorer`] makes no such copy: it adds missing rows to live tables in one transaction.
 
 pub use mainstay_model::output::CopiedItem;
 
@@ -59,7 +61,8 @@ pub trait Extractor: Send + Sync {
     ) -> Result<Option<u64>>;
 
     /// Fails if `part` is known to have no rows at a point in time after the backup that `facts`
-    /// describes. [`Extractor::check`] then gets no unlogged tables, as they may have become logged.
+    /// describes. For such a restore, the agent calls this first. It then calls
+    /// [`Extractor::check`] with `facts.unlogged` empty, as those tables may have become logged.
     async fn check_replay(
         &self,
         _target: &Node,

@@ -6,7 +6,7 @@ use mainstay_model::db_user::{Database, DbUser, ReplicationSlot};
 
 /// Manages the database users in the plan's accounts.
 /// [`AccountManager::ensure`](crate::engine::AccountManager::ensure) applies all of them to a
-/// served node.
+/// node that serves clients, as opposed to an isolated instance.
 #[async_trait]
 pub trait UserManager: Send + Sync {
     /// Whether users are stored with the data, so that replicas and backups have them.

@@ -8,7 +8,7 @@ use mainstay_rpc::verbs::{LimitDiskUse, NodeWalConsumers};
 use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A control plane that runs calls far more often.
+/// The control plane counts as away after this long without a call. It usually calls far sooner.
 const AWAY_AFTER_SECONDS: u32 = 15;
 
 impl Agent {
@@ -39,6 +39,7 @@ impl Agent {
             }
             let nodes = short_of_space.into_iter().map(with_unknown_readers).collect();
             let report = self.clean_up_disk(LimitDiskUse { nodes, goal }).await?;
+            // The control plane gets these in the reply to its next `LimitDiskUse`.
             let mut unreported = self.unreported_cleanups.lock();
             for cleanup in report.forced_cleanups {
                 tracing::warn!("the disk is almost full: {}", cleanup.sentence);

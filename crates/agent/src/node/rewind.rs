@@ -160,8 +160,9 @@ impl Agent {
             }
             Err(e) => e,
         };
-        // A node may hang because the primary is lost. A full copy would then delete the last
-        // complete data, of which no copy was set aside.
+        // A node may hang because the primary is lost. With `kept_in`, the directory `aside` is in
+        // use and may have only a part of the tables, so the rewound data cannot be moved there
+        // below. A full copy would then delete the last complete data.
         if failure.code == ErrorCode::EngineHangs && rebuild.kept_in.is_some() {
             return Err(failure);
         }

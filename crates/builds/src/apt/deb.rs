@@ -31,7 +31,7 @@ pub(crate) fn unpack(package: File, tree: &mut Tree<'_>) -> Result<()> {
     while let Some(member) = archive.next_entry() {
         let member = member.map_err(damaged_archive_error)?;
         if member.header().identifier().starts_with(b"data.tar") {
-            // They point into the host, mostly at its configuration.
+            // Absolute links would point into the host, mostly at its configuration.
             tree.absolute_links = AbsoluteLinks::Skip;
             return tree.unpack(decompressed(member)?, &|path| Ok(destination(path)));
         }

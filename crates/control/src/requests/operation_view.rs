@@ -1,4 +1,5 @@
-//! An operation as the API shows it.
+//! Converts an operation for the API and names it in the audit log. Also hides its details from a
+//! *limited token*, which is a token that is limited to copies of clusters.
 
 use crate::{
     Actor,
@@ -28,7 +29,8 @@ pub fn operation(view: OperationView) -> dto::Operation {
         done: view.done_phrase(),
     });
     let (failure, failure_actions, failure_times) = optional_text(view.failure_message());
-    // A migration's progress advises its cutover.
+    // The progress text of a migration may name the cutover command, so that is a candidate too.
+    // `quoting` keeps only the actions whose command is in the text.
     let mut advised = view.actions();
     advised.extend(view.cluster.iter().map(|cluster| ActionKind::CutOver.on(cluster)));
     let Message { text: sentence, actions, times } =

@@ -1,4 +1,5 @@
-//! Restores a `mariadb-backup` stream into a data directory.
+//! Implements `Backups` for MariaDB: restores a `mariadb-backup` stream into a data directory, and
+//! checks the restored server. The module `capture` makes the stream.
 
 use crate::{
     MariaDb,
@@ -46,6 +47,8 @@ impl Backups for MariaDb {
         capture(node, None, progress).await
     }
 
+    /// Shortens nothing. A replica does not know which events were disabled on purpose, so the
+    /// primary lists them in a table, and the replica must have that list before its backup.
     async fn shorten_replica_backup(&self, primary: &Node) -> Result<Option<WalPosition>> {
         events::record_disabled(primary).await?;
         self.position(primary).await.map(Some)

@@ -71,7 +71,8 @@ impl SlotManager for Postgres {
         if slots.is_empty() {
             return Ok(());
         }
-        // A replica's copy of a slot is complete only when the slot has moved past such a record.
+        // This writes a WAL record of the running transactions. A replica's copy of a slot is
+        // complete only when the slot has moved past such a record.
         session
             .batch_execute("SELECT pg_log_standby_snapshot()")
             .await

@@ -26,8 +26,9 @@ pub(super) fn decode(batches: Vec<(Range<i64>, Vec<u8>)>) -> Result<Vec<Record>>
 }
 
 /// Applies the records of committed transactions, and non-transactional records before `floor`: a
-/// later one may point past the end of the backup. As in Kafka, the order of the records decides,
-/// and not that of the markers.
+/// later one may point past the end of the backup. `floor` is the end offset that this partition
+/// had when the search for the backup's end began. As in Kafka, the order of the records decides,
+/// and not that of the markers, which are the control records that end transactions.
 pub(super) fn replay(
     records: &[Record],
     floor: i64,

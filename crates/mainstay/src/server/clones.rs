@@ -36,7 +36,8 @@ pub(super) async fn watch_as_member(first: AgentClient, name: String, address: I
     }
 }
 
-/// Whether a control plane of this installation answers at the address.
+/// Whether a control plane of this installation answers at the address. A control plane always
+/// replies `true` if the report comes from a machine with the first host's identity.
 pub(super) async fn is_original_at(data_dir: &Path, address: IpAddr) -> bool {
     let original = AgentClient::remote(
         mainstay_agent::dial(data_dir, (address, AGENT_PORT).into(), None),

@@ -36,7 +36,8 @@ async fn request_hand_over(data_dir: &Path) -> Result<Vec<String>> {
         ));
     }
     let unreachable = "the control plane does not answer";
-    // A standby that leads has joined too.
+    // A standby that runs the control plane has joined too. Unlike an agent, it has a
+    // `server.json`, in which the API records its address.
     let is_agent = membership::has_joined(data_dir) && !data_dir.join("server.json").exists();
     let control = if is_agent {
         membership::connect_to_first_host(data_dir, unreachable)?

@@ -43,7 +43,8 @@ pub(crate) struct Repo {
     pub opening_fingerprint: String,
     /// The key file of that password, if it is known.
     pub opening_key_file: Option<Id>,
-    /// How many reads the current call is waiting for.
+    /// How many reads the current call is waiting for. The module `traffic` shows the storage's
+    /// traffic as the progress of a reading call only while this is not zero.
     pub pending_reads: Arc<AtomicUsize>,
 }
 

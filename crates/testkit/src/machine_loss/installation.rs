@@ -1,4 +1,5 @@
-//! The interface through which the walk changes and inspects an installation.
+//! The interface through which the machine-loss test changes and inspects an installation. That
+//! test runs random commands, destroys the machine, recovers it, and checks the clusters' data.
 
 use mainstay_model::Time;
 use std::collections::BTreeMap;

@@ -9,7 +9,7 @@ interface Props extends Omit<TextInputProps, 'value' | 'onChange'> {
   onChange: (text: string | undefined) => void;
 }
 
-/** A text field for a parameter of the URL. The validators drop a longer text than `maxLength`. */
+/** A text field for a parameter of the URL. The default of `maxLength` is the length above which `~/search` ignores a parameter. */
 export function UrlTextInput({ value = '', onChange, maxLength = 200, ...rest }: Props) {
   const [text, setText] = useUrlState(value);
   return (

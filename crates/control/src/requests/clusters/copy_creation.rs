@@ -75,6 +75,8 @@ fn new_copy(call: &Call, request: dto::CopyCluster) -> Result<NewCopy> {
 async fn preview_copy(app: &App, source: &Cluster, new: &NewCopy) -> Result<Preview> {
     let (planned, copy) = test_copies::plan(app, source, new).await?;
     let created = format!("cluster {} will be created with the data of {}", new.name, source.name);
+    // `verification` is planned only for a copy that shares the disk blocks of a source's node.
+    // A copy is not restored in a group and gets no first backup, so those steps are left out.
     let mut preview = match copy.latest {
         true if copy.verification.is_some() => Preview::of::<RestoreNew>(format!(
             "{created} from shared disk blocks, and will be verified in the background"
@@ -88,7 +90,7 @@ async fn preview_copy(app: &App, source: &Cluster, new: &NewCopy) -> Result<Prev
         )),
     }
     .without(&[MEET, FIRST_BACKUP]);
-    // The texts of the restore plan name tables and nodes of the source.
+    // A limited token gets no texts of the restore plan: they name tables and nodes of the source.
     if copy.token.is_none() {
         preview = preview.also_all(planned.plan.notes).warn(planned.plan.warnings);
     }

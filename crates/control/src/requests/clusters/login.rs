@@ -1,4 +1,4 @@
-//! The connection details that a client needs for a cluster.
+//! Shows the connection details that a client needs for a cluster, and rotates its password.
 
 use crate::{
     App,

@@ -92,7 +92,8 @@ pub async fn window(
 }
 
 /// Protects a cluster that is restored from a backup like `original`, the cluster that was backed
-/// up. If that is unknown or only a copy, the restored one gets the defaults.
+/// up. If that is unknown or only a copy, the restored one gets the defaults. The caller has
+/// already copied the setup of `original`, which has the maintenance window.
 pub(crate) async fn inherit(
     app: &App,
     cluster: &mut Cluster,

@@ -36,6 +36,8 @@ pub(crate) async fn enforce(app: &App, cluster: &ClusterId) -> Result<()> {
         let failure = archive.storages.get(*storage).and_then(|state| state.last_error.as_ref());
         failure.is_none_or(|failure| now.seconds_since(failure.since) < GRACE_SECONDS)
     };
+    // While a storage works, the spool keeps exactly the WAL that working storages lack, whatever
+    // its size. If none works, this is `None`, and the oldest WAL is deleted down to the limit.
     let needed_from = pitr
         .storages
         .iter()

@@ -1,4 +1,5 @@
-//! The preconditions for pausing clients. Operations call these in their `check`.
+//! The preconditions of operations on a cluster: the hosts answer, and no abandoned operation has
+//! closed the cluster. Operations call these in their `check`.
 
 use crate::{
     App,
@@ -9,8 +10,8 @@ use mainstay_model::{
     ClusterId, Error, ErrorCode, Result, cluster::Cluster, node::Node, text::kind_in_words,
 };
 
-/// The usual precondition: the records are right, and the hosts of all nodes answer, except those
-/// of fenced ones.
+/// The usual precondition: no abandoned operation has closed the cluster, and the hosts of all
+/// nodes answer, except those of fenced ones.
 pub async fn require_all_hosts(app: &App, cluster: &ClusterId) -> Result<()> {
     let topology = topology::load(app, cluster).await?;
     require_not_interrupted(&topology.cluster)?;
@@ -20,6 +21,8 @@ pub async fn require_all_hosts(app: &App, cluster: &ClusterId) -> Result<()> {
 /// An error unless the hosts of these nodes answer now.
 pub async fn require_hosts<'a>(app: &App, nodes: impl IntoIterator<Item = &'a Node>) -> Result<()> {
     let ids: Vec<_> = hosts::group_by_host(nodes).into_keys().flatten().collect();
+    // `client` fails if the host did not answer its last health check. So a host that is known to
+    // be down fails at once, and the second call sees the results of the new checks.
     let require = || ids.iter().try_for_each(|id| app.agent.client(Some(id)).map(drop));
     require()?;
     let known: Vec<_> = ids.iter().filter_map(|id| app.agent.joined_host(id)).collect();
@@ -27,7 +30,7 @@ pub async fn require_hosts<'a>(app: &App, nodes: impl IntoIterator<Item = &'a No
     require()
 }
 
-/// An error unless the records say which node has the cluster's data.
+/// An error if the cluster is closed because an operation was abandoned halfway.
 pub fn require_not_interrupted(cluster: &Cluster) -> Result<()> {
     match &cluster.setup.interrupted_by {
         Some(kind) => Err(Error::conflict(

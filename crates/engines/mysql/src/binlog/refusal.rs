@@ -1,4 +1,5 @@
-//! Tells a statement of a binary log that the server cannot apply from a replay that could not run.
+//! Finds out why the replay of a binary log has failed. Either the server has refused a statement
+//! of the log, or the cause is unrelated to the log, such as a full disk or a lost connection.
 
 use mainstay_engine_support::migrating::sanitize_server_message;
 use mainstay_model::{Error, ErrorCode, Sensitive};

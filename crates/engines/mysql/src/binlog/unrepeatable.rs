@@ -63,9 +63,11 @@ impl Unrepeatable {
 pub(super) struct Tables {
     /// The tables that may be `MEMORY` tables.
     memory: BTreeSet<String>,
-    /// Whether any other table may be one too.
+    /// Whether any other table may be one too. The scan of the log sets this if it has lost its
+    /// state, until it has reached the end of the log.
     pub are_engines_unknown: bool,
-    /// False if only the server knows the engine of some table.
+    /// False at first, and after a `CREATE TABLE` that names no engine. The next scan of the log
+    /// then asks the server for its `MEMORY` tables, and calls [`Tables::add_server_list`].
     pub has_server_list: bool,
     /// The tables that have got no row since they were created.
     empty: BTreeMap<String, TableName>,

@@ -93,6 +93,7 @@ pub(super) async fn copy(
     }
     require_policy_roles(&backup, &cluster, stage).await?;
     let original = connect_admin_by_name(source, stage).await?;
+    // The copy gets none of the backup's scheduled jobs and foreign servers.
     let notes = Vec::from_iter(database_setup::disconnect(&backup, &original, stage).await?);
     let mut left_out = drop_uncreatable_extensions(&original, &cluster, target).await?;
     let user = &target.plan.accounts.user.user;
@@ -104,6 +105,7 @@ pub(super) async fn copy(
     database_setup::create(&original, &cluster, target, stage).await?;
     progress.start_phase("copying the database");
     let copy = connect_admin_by_name(target, stage).await?;
+    // The copy keeps its extensions, so the trigger that refuses faulty ones is off for the load.
     extensions::enforcement::set_enforced(&copy, false).await?;
     Transfer { source, target, database: stage, schema: stage }.copy_database().await?;
     extensions::enforcement::set_enforced(&copy, true).await?;
@@ -116,6 +118,7 @@ pub(super) async fn copy(
     let close = format!("ALTER DATABASE {} CONNECTION LIMIT 0", ident(stage));
     cluster.batch_execute(&close).await.map_err(sql("closing the copy"))?;
     database_access::copy(&original, &copy, user).await?;
+    // The backup may be older than a `REVOKE`, so only readers of the live database keep access.
     if accepts_connections(&cluster, name).await? {
         let live = connect_admin_by_name(target, name).await?;
         readers::limit_database(&live, &copy).await?;

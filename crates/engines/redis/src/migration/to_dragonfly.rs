@@ -2,6 +2,9 @@
 //!
 //! A Dragonfly source has no `min-replicas-to-write`, and does not report all changed keys. So it
 //! is copied once, while `CLIENT PAUSE` blocks its writers.
+//!
+//! To migrate an RDB file, a temporary Dragonfly server, the *reader*, loads the file. Its keys are
+//! then copied as from any other source.
 
 use super::login::{self, REPLY_TIMEOUT};
 use crate::{

@@ -23,6 +23,7 @@ interface Props {
 export function SizeFields({ project, cluster, none, value, error, onChange }: Props) {
   const plans = useQuery(plansQuery(project)).data?.items ?? [];
   const severalHosts = useHosts(project).length > 1;
+  // A cluster without a size shares the whole machine, which is the first plan.
   const now = cluster.size ?? plans[0];
   const data = [
     { value: '', label: none },

@@ -21,6 +21,8 @@ export function EditUserDialog({
   const [form, setForm] = useDraft(`db-user-edit-${user.name}`, () => formOf(user));
   const [isReviewed, setReviewed] = useState(false);
   const patch = patchOf(user, form);
+  // The plan is first requested without accepting vulnerabilities. If the server refuses it for that reason, the form stays open until the user
+  // accepts them.
   const unaccepted = useQuery({
     ...changePlanQuery(project, cluster, { verb: 'set', name: user.name, patch }),
     enabled: isReviewed,

@@ -46,7 +46,8 @@ pub struct State {
     /// Whether the source has messages that are yet to be moved to the cluster.
     #[serde(default)]
     pub drains_source: bool,
-    /// Whether the cluster's revision is raised above that of the source.
+    /// Whether the cluster's revision is raised above that of the source. That is needed if clients
+    /// follow the engine's changes by a revision, which must never go back.
     #[serde(default)]
     pub raises_revision: bool,
     /// Whether roles come along, and which further database gets the data.
@@ -59,7 +60,8 @@ pub struct State {
     /// over meanwhile. `None` if the cluster is closed during the migration.
     #[serde(default)]
     pub serving_primary: Option<NodeId>,
-    /// The database that gets the data. `None` for the one in the cluster's URL.
+    /// The database that gets the data: `options.database`, or else one that keeps the name of the
+    /// source's database. `None` for the one in the cluster's URL.
     #[serde(default)]
     pub database: Option<String>,
     /// The source's logins that become database users.

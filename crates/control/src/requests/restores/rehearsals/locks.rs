@@ -88,9 +88,12 @@ async fn describe_own_backup(conn: &mut Tx, storage: &StorageRow, as_of: Time) -
     let Some(status) = status.filter(|status| status.last.is_some()) else {
         return Ok("none recorded".into());
     };
-    let long = RecoveryLocks::load(conn, &storage.id).await?.own_lock;
-    let has_failed = long.as_ref().is_some_and(|lock| lock.error.is_some());
-    let end = describe_end(status.locked_until.max(long.and_then(|lock| lock.until)), as_of);
+    // The latest own backup has the lock that it got when it was made. One own backup also has a
+    // lock for recoveries, as it holds the keys of the clusters' backups. The later end is shown.
+    let recovery_lock = RecoveryLocks::load(conn, &storage.id).await?.own_lock;
+    let has_failed = recovery_lock.as_ref().is_some_and(|lock| lock.error.is_some());
+    let end =
+        describe_end(status.locked_until.max(recovery_lock.and_then(|lock| lock.until)), as_of);
     Ok(if has_failed { format!("{end}; the last attempt to lock it failed") } else { end })
 }
 
