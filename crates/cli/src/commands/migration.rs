@@ -186,8 +186,8 @@ fn note_effect_on_source(plan: &MigrationPlan, cuts_over_automatically: bool) {
     }
 }
 
-/// Says what happens to the source of a migration that is not live. A server of 0.4.0 or later
-/// names no effect if the host reports one that the server does not know.
+/// Says what happens to the source of a migration that is not live. `effect` is `None` if the host
+/// reports an effect that the server does not know. It is then described as read-only.
 fn describe_effect(effect: Option<OpenEnum<SourceEffect>>) -> String {
     let description = match effect.unwrap_or(OpenEnum::Known(SourceEffect::ReadOnly)) {
         OpenEnum::Unknown(effect) => {

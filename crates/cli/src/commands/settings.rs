@@ -36,7 +36,8 @@ pub(crate) async fn run(session: &Session, args: SettingsArgs) -> Outcome<()> {
         &args.name,
         &PatchSettings { settings: changes.clone(), recommended: applies_recommended },
     );
-    // The user is asked only if the new settings have unwanted effects on a primary.
+    // The user is asked only if a primary's data does not fit the new settings, such as a lower
+    // memory limit, or if the server could not check that.
     session.confirm_if_plan_has(&request, "primaries_without_room", &args.name).await?;
     session.perform(request).await?;
     let after = session.get(routes::show_settings(&args.name)).await?;

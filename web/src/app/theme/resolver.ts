@@ -1,7 +1,7 @@
 import type { CSSVariablesResolver } from '@mantine/core';
 import { variables } from './tokens';
 
-/** Points Mantine's own variables at ours, so that one table decides. */
+/** Maps Mantine's colour variables to Mainstay's `--ms-*` variables, so that the colours are defined only in `tokens.ts`. */
 const pointed: Record<string, string> = {
   '--mantine-color-body': 'var(--ms-bg)',
   '--mantine-color-text': 'var(--ms-text)',

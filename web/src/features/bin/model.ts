@@ -4,7 +4,10 @@ import type { Tone } from '~/shared/lib/statuses';
 
 const HOUR = 3_600_000;
 
-/** Days, and hours on the last two, to the nearest: what was deleted a minute ago has 15 days, not 14. Louder the nearer it is. */
+/**
+ * Says when a cluster in the recycle bin is deleted permanently: in days, or in hours during the last two days. The number is rounded to
+ * the nearest, so a minute less than 15 days shows as 15 days. The tone gets more urgent as the time runs out.
+ */
 export function goneIn(
   until: string | null | undefined,
   now: number,
@@ -20,7 +23,7 @@ export function goneIn(
   return { text: `in ${Math.round(hours / 24)} days`, tone: 'idle' };
 }
 
-/** Those that go first come first. */
+/** Returns the clusters in the recycle bin, ordered by when they expire. Those without an expiry come last, as '9' sorts after any date. */
 export const inBin = (clusters: readonly Cluster[]): Cluster[] =>
   clusters
     .filter((c) => c.in_recycle_bin)

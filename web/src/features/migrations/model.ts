@@ -43,8 +43,8 @@ export const empty: Draft = {
 };
 
 /**
- * Returns the fields that a stored draft leaves out. A URL that is being typed may have a password, and so may its options. Trust in the
- * source is given again.
+ * Returns the fields that a stored draft leaves out. A URL that is being typed in `host` may have a password, and so may the options.
+ * `trusted` is left out so that the user has to confirm it again.
  */
 export const secretsOf = (draft: Draft): (keyof Draft)[] => [
   'password',

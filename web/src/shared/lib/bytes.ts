@@ -1,9 +1,9 @@
 const UNITS = ['B', 'kB', 'MB', 'GB', 'TB', 'PB'];
 
-/** Decimal, with three digits at most: 980 B, 1.2 MB, 12.4 GB. */
+/** Formats a size in powers of 1000, with about three digits: 980 B, 1.2 MB, 12.4 GB. */
 export const bytes = (value: number): string => inUnits(value, 1000);
 
-/** For memory and disks. As engines and plans count, in powers of 1024: a plan with "2GB" has 2 GB. */
+/** Formats memory and disk sizes in powers of 1024, as engines and plans count them, so that a plan with "2GB" shows as 2 GB. */
 export const engineBytes = (value: number): string => inUnits(value, 1024);
 
 function inUnits(value: number, thousand: number): string {
@@ -18,7 +18,7 @@ function inUnits(value: number, thousand: number): string {
   return `${value < 0 ? '−' : ''}${text} ${UNITS[unit]}`;
 }
 
-/** All of it, for a look from near: 12,412,345,678 bytes. */
+/** Formats a size without rounding, for a tooltip: 12,412,345,678 bytes. */
 export function exactBytes(value: number): string {
   return `${new Intl.NumberFormat('en').format(value)} ${value === 1 ? 'byte' : 'bytes'}`;
 }
@@ -27,7 +27,7 @@ export function count(n: number, one: string, many = `${one}s`): string {
   return `${new Intl.NumberFormat('en').format(n)} ${n === 1 ? one : many}`;
 }
 
-/** Without decimals above 1. */
+/** Formats a percentage as a whole number. Only a value between 0 % and 1 % gets one decimal. */
 export function percent(value: number): string {
   return `${value > 0 && value < 1 ? value.toFixed(1) : Math.round(value)} %`;
 }

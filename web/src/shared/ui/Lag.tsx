@@ -4,13 +4,14 @@ import { Unknown } from './Time';
 
 interface Lagging {
   role: string;
+  /** It is set for other units too, as a measure that grows with the lag. So it always tells whether the lag is unknown or zero. */
   lag_bytes?: number | null;
   lag_seconds?: number | null;
   lag?: number | null;
   lag_unit?: string;
 }
 
-/** In the unit that the engine counts: `64 kB`, `64 transactions`. */
+/** Formats the lag in the unit that the engine counts: `64 kB`, `64 transactions`. */
 export function lagAmount({ lag_bytes: b, lag, lag_unit: unit = 'bytes' }: Lagging): string {
   return unit === 'bytes' ? bytes(b ?? 0) : `${lag ?? 0} ${lag === 1 ? unit.slice(0, -1) : unit}`;
 }
@@ -22,7 +23,7 @@ export function lagText(node: Lagging): string | undefined {
   return !s ? `${lagAmount(node)} behind` : `${lagAmount(node)} (${duration(s)}) behind`;
 }
 
-/** How far behind, as an amount and in seconds; a primary is behind nothing. */
+/** Shows how far a replica is behind its primary, as an amount and as a duration. */
 export function Lag({ node }: { node: Lagging }) {
   if (node.role === 'primary') return <Unknown why="Not applicable to the primary" />;
   const text = lagText(node);

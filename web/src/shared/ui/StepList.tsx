@@ -24,7 +24,7 @@ const looks: Record<string, { icon: typeof IconCircle; word: string; tone: strin
   skipped: { icon: IconBan, word: 'Skipped', tone: 'warn' },
 };
 
-/** What was done, what is being done, what is to come. */
+/** Lists the steps of an operation, each with its status, duration and error. */
 export function StepList({ steps, cluster }: { steps: readonly Step[]; cluster?: string | null }) {
   return (
     <ol className={classes.steps}>
@@ -60,7 +60,7 @@ export function StepList({ steps, cluster }: { steps: readonly Step[]; cluster?:
   );
 }
 
-/** The same before anything runs. */
+/** Lists the steps of an operation that has not started yet, and marks its point of no return. */
 export function PlannedSteps({
   steps,
 }: {

@@ -156,7 +156,8 @@ async fn infer(conn: &mut Tx, cluster: &Cluster) -> Result<Lineage> {
     let restores = store::restores::list(conn, &filter, &Paging::default()).await?.items;
     let mut events = vec![];
     for restore in restores.iter().filter(|restore| restore.in_place) {
-        // The time of an undo is known only for as long as its data is kept.
+        // An undo keeps the data that it replaces in the directory `undone-OPERATION`. That ID has
+        // the time of the undo, which is therefore known only for as long as the data is kept.
         let label = restore.previous_label.as_deref();
         let undo = label.and_then(|label| OperationId::parse(label.strip_prefix("undone-")?));
         match (restore.status, undo) {

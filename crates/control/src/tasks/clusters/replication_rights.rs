@@ -1,5 +1,6 @@
-//! Gives replication users the rights that an earlier version of Mainstay did not grant. Nothing is
-//! remembered, because hosts are upgraded one at a time.
+//! Gives replication users the rights that an earlier version of Mainstay did not grant. The task
+//! checks the clusters at every run and never marks one as done: hosts are upgraded one at a time,
+//! so a host with an earlier version may still create a user without those rights.
 
 use crate::{
     App,

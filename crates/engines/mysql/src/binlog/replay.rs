@@ -1,5 +1,5 @@
-//! Replays the archived binary logs after a restored backup on the isolated server, up to the
-//! target time in whole seconds.
+//! Replays MariaDB's archived binary logs after a restored backup on the isolated server, up to the
+//! target time in whole seconds. The replay for MySQL, `mysql::point_in_time`, shares some helpers.
 
 use super::{
     events::{self, Events, Transaction, Xa},

@@ -1,4 +1,5 @@
-//! What extensions need in a server's configuration.
+//! What extensions need in a server's configuration. A *served* node is one that clients connect
+//! to, unlike an isolated instance, which is temporary and which only the agent can reach.
 
 use super::{
     offered::{AUDIT, CRON, has_library},
@@ -84,7 +85,9 @@ pub(crate) fn isolated_lines(node: &Node) -> Vec<(&'static str, String)> {
     lines
 }
 
-/// Whether the server has the setting, which would otherwise keep it from starting.
+/// Whether the server's `postgresql.conf.sample` names the setting. An unknown setting would keep
+/// the server from starting. The path of pg_cron's control file only locates the sample, which is
+/// one directory above it; pg_cron need not be installed.
 fn knows_setting(node: &Node, name: &str) -> bool {
     let control = edition::control_path(&node.installed.bin_dir, CRON);
     let sample = control.and_then(|path| {

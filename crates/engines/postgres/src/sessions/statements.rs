@@ -98,7 +98,8 @@ impl Statements {
     }
 
     /// Whether a statement may have a constant such as `'01/02/2030'`, which the server parses when
-    /// the statement is prepared.
+    /// the statement is prepared. Text that is not ASCII counts too, as its meaning depends on
+    /// `client_encoding`. If such a setting has changed, preparing it again may change its meaning.
     pub(super) fn have_constants(&self) -> bool {
         self.named
             .iter()

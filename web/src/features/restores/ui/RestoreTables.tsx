@@ -8,13 +8,16 @@ import { DialogFooter } from '~/shared/ui/DialogFooter';
 interface Props {
   project: string;
   cluster: Cluster;
-  /** Neither while the time that was typed cannot be restored. */
+  /** The source is the backup with this ID, or the point in time `until`. Both are missing while the typed time cannot be restored. */
   backup?: string;
   until?: string;
   onClose: () => void;
 }
 
-/** In place of the plan: the tables are known only once the data has been opened. */
+/**
+ * The footer of the restore dialog for single tables or keys. It opens the backup browser instead of confirming a restore plan, because
+ * the tables are known only once the backup has been opened.
+ */
 export function RestoreTables({ project, cluster, backup, until, onClose }: Props) {
   const [opened, setOpened] = useState(false);
   const hasKeys = useHasKeys(project, cluster);

@@ -11,14 +11,16 @@ interface Props {
   setWhere: (where: Where | 'tables') => void;
   name: string;
   setName: (name: string) => void;
+  /** The name of the cluster to overwrite if `where` is `other`. */
   other: string;
   setOther: (name: string) => void;
+  /** The error in `name`, the name of the new cluster. */
   fault?: ReactNode;
   /** More options of a new cluster. */
   children: ReactNode;
 }
 
-/** A new cluster comes first: nothing is lost by it. */
+/** Lets the user choose the target of a restore. A new cluster is the first choice, because it overwrites no data. */
 export function RestoreWhere({
   cluster,
   clusters,
