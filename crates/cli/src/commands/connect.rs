@@ -191,13 +191,13 @@ async fn run_script(mut terminal: Terminal, format: Format, mut interrupts: Sign
             next = lines.next() => next.map_err(unreadable)?,
             _ = interrupts.recv() => return Err(Failure::new(Exit::Interrupted, "interrupted")),
         };
+        let is_final_semicolon = next.is_none();
         let text = match next {
             Some(text) => text,
             // The last statement is run even if it has no semicolon.
             None if last_prompt.more => ";".into(),
             None => return Ok(()),
         };
-        let is_final_semicolon = text == ";" && last_prompt.more;
         terminal.tell(&line(text)).await?;
         match printer.print_until_prompt(&mut terminal, &mut interrupts).await? {
             LineOutcome::Prompt(prompt) if is_final_semicolon && prompt.more => {

@@ -146,6 +146,8 @@ fn sql_for_scripts_and_by_hand() {
         (0, "2"),
         "an open transaction ends with the terminal"
     );
+    let quoted = run_script(&m, &["shop"], "SELECT 'a\n;\nb';\n");
+    assert_eq!(quoted.code, 0, "{}", quoted.err);
     let unfinished = run_script(&m, &["shop"], "SELECT 'x");
     assert!(unfinished.code == 2, "{} {}", unfinished.code, unfinished.err);
     assert!(unfinished.err.contains("is incomplete"), "{} {}", unfinished.code, unfinished.err);
