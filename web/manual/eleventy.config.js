@@ -1,4 +1,6 @@
 // Renders docs/ and the pages at the top of the repository; see docs/development/dashboard.md.
+// The pages are plain HTML: the Content-Security-Policy forbids inline scripts, and they must work
+// from a folder when Mainstay does not start.
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { runnerImport } from 'vite';

@@ -2,7 +2,11 @@
 //! node, no process and no endpoint. Its settings hold its location, with the main address in
 //! [`URL_SETTING`]. Its user is the login that Mainstay was given, if any.
 //!
-//! Its engine implements backups but no [`ManagedServer`](crate::engine::ManagedServer). The node's
+//! rke2 takes a whole machine, and Camunda usually runs in Kubernetes, so Mainstay cannot run them
+//! as nodes. Their backups are copied to Mainstay's storages, because a backup that stayed in their
+//! own stores could not be verified, or found after a disaster.
+//!
+//! The engine implements backups but no [`ManagedServer`](crate::engine::ManagedServer). The node's
 //! directory holds only the engine's own state, and
 //! [`Engine::after_start`](crate::engine::Engine::after_start) cleans up after an interrupted
 //! backup.
