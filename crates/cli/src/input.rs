@@ -1,5 +1,6 @@
 //! Reads files and standard input for commands. Accepts UTF-8 and UTF-16, a byte order mark, and
-//! any line endings.
+//! any line endings. It also parses and checks the arguments that several commands share: times,
+//! lists, and the source of a restore.
 
 use crate::{
     exit::{Failure, Outcome},
@@ -122,6 +123,7 @@ impl<R: AsyncBufRead + Unpin> Lines<R> {
         reader.read_until(b'\n', &mut line).await?;
         let is_first = !std::mem::replace(&mut self.has_started, true);
         let is_utf16 = matches!(line.as_slice(), [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+        // A first line without `\n` is the whole input, whose lines may end with a lone `\r`.
         let is_read_whole = is_first && (is_utf16 || !line.ends_with(b"\n"));
         if is_read_whole {
             reader.read_to_end(&mut line).await?;

@@ -22,8 +22,9 @@ pub fn for_control_plane(key: &Secret) -> String {
 pub const FOR_CLUSTERS: &str = "the recovery kit does not restore single clusters: use --all, which brings back Mainstay and all \
                                 clusters, or use the recovery key of a cluster's project";
 
-/// The warning for a backup of Mainstay itself that this key has opened. It depends on the key, as
-/// anything in the storage may be forged.
+/// Returns a warning if a project's key has opened a backup of Mainstay itself. Only the key
+/// decides whether there is a warning, as anything in the storage may be forged. `repositories`
+/// only changes the wording.
 pub fn warning(repositories: &[DiscoveredRepository], key: &Secret) -> Option<String> {
     if control_plane_key::is_key(key) {
         return None;

@@ -1,5 +1,5 @@
-//! Holds a transaction from the call that fills it to the call that commits it. So an operation can
-//! be refused or cancelled until it has recorded what the transaction contains.
+//! Keeps the transaction that inserts a backup's missing rows open until a second call commits it.
+//! In between, the operation records what was inserted, and can still be refused or cancelled.
 
 use mainstay_drivers::extract::OpenTransaction;
 use parking_lot::Mutex;

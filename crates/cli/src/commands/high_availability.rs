@@ -51,7 +51,7 @@ async fn wait_for_change(
 ) -> Outcome<HighAvailability> {
     let mut wait = Wait::new(TIMEOUT, POLL_INTERVAL);
     let mut printed = String::new();
-    // A cluster that is in use already is not waited for, whatever its state.
+    // If high availability was on already, `ha on` does not wait until the standbys are ready.
     let was_on = current.state.known() == Some(State::On);
     loop {
         if let Some(failure) = current.failure {

@@ -1,4 +1,4 @@
-//! The journal of operations uses the store's database.
+//! Keeps the journal of operations in the store's database, and copies both to another database.
 
 use async_trait::async_trait;
 use mainstay_model::Result;
@@ -26,7 +26,7 @@ impl JournalDatabase for StoreDatabase {
         self.0.pool()
     }
     async fn begin_write(&self) -> Result<sqlx::Transaction<'static, sqlx::Any>> {
-        // The journal commits by itself.
+        // The journal does not use `store::commit`, at which a dry run stops, so it must stop here.
         mainstay_store::dry_run::before_effect().await;
         self.0.begin_write().await
     }

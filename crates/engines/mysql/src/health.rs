@@ -25,7 +25,8 @@ SELECT COUNT(*) AS used, @@max_connections AS most FROM information_schema.PROCE
  WHERE USER NOT IN ('system user', 'event_scheduler') AND ID <> CONNECTION_ID()";
 
 /// Returns how many of the allowed connections are used, with advice for when they run out. `None`
-/// if the server does not report both numbers.
+/// if the server does not report both numbers. The probe calls this, so `check_health` reports no
+/// limits.
 pub(super) async fn connection_limit(
     node: &Node,
     session: &mut Session,
@@ -46,6 +47,7 @@ pub(super) async fn connection_limit(
     Ok(number("used").zip(number("most")).map(limit))
 }
 
+/// MySQL uses this implementation too.
 #[async_trait]
 impl HealthChecks for MariaDb {
     async fn check_health(&self, node: &Node, now: Time) -> Result<HealthReport> {

@@ -289,8 +289,8 @@ fn control_parameter<'a>(control: &'a str, name: &str) -> Option<&'a str> {
     control.lines().find_map(|line| line.strip_prefix(name)?.split('\'').nth(1))
 }
 
-/// Returns the line for the configuration of a served node, once [`copy_files`] has created the
-/// directories.
+/// Returns the setting that makes the server look for the copies, for its configuration file.
+/// `None` until [`copy_files`] has created the directories.
 pub(super) fn config_line(node: &Node) -> Option<(&'static str, String)> {
     TrustedDirectory::find(node)
         .filter(|directory| files::is_dir(&directory.copies))
@@ -299,7 +299,7 @@ pub(super) fn config_line(node: &Node) -> Option<(&'static str, String)> {
 
 /// Updates the copies to match the installed extensions.
 pub(super) async fn copy_files(node: &Node, compare: CompareFiles) -> Result<()> {
-    /// The maintenance of a server may begin before its start has finished.
+    /// The periodic upkeep of extensions may call this while the steps after a start still do.
     static LOCK: Mutex<()> = Mutex::const_new(());
     let Some(directory) = TrustedDirectory::find(node) else { return Ok(()) };
     let _guard = LOCK.lock().await;

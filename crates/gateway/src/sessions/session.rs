@@ -349,7 +349,8 @@ async fn connect_to_any(
                 return Some((backend, target.clone()));
             }
         }
-        // A primary that accepts no connection may be restarting.
+        // A primary that accepts no connection may be restarting. A new epoch marks the cursors of
+        // its earlier process, such as those of `SCAN` in Redis, as outdated.
         if role.leads_to_primary() {
             cluster.end_epoch();
         }

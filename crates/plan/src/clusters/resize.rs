@@ -92,14 +92,15 @@ pub fn describe_size(size: &SizePlan) -> String {
     format!("the plan {} ({amounts})", size.name)
 }
 
-/// Returns the settings that change between the recommendations for the `old` size and those for
-/// the `new` one; `None` resets a setting to its default. Values that a user chose stay. A setting
-/// that is unset stays unset if both sizes recommend the same value.
+/// Returns the recommendation of the `new` size for each setting that follows the size, even if its
+/// value stays the same; `None` resets a setting to its default. It leaves out the values that a
+/// user chose, and a setting that is unset although the `old` size recommends the same value.
 pub fn setting_changes(
     cluster: &Cluster,
     old: &[RecommendedSetting],
     new: &[RecommendedSetting],
 ) -> BTreeMap<String, Option<RecommendedSetting>> {
+    // `reasons` has the settings that Mainstay chose. One that is no longer recommended is reset.
     let names: BTreeSet<&String> =
         old.iter().chain(new).map(|r| &r.name).chain(cluster.setup.reasons.keys()).collect();
     let change = |name: &String| {

@@ -3,20 +3,20 @@ import classes from './PageHead.module.css';
 
 interface Props {
   title: ReactNode;
-  /** For the document's title, where the head is more than words. */
+  /** Identifies the page's subject. It is not shown; when it changes, the heading may take the focus again. */
   name?: string;
   count?: number;
   children?: ReactNode;
 }
 
-/** Whether a page was shown before this one since the browser loaded us. */
+/** Whether a page was shown before this one since the browser loaded the app. */
 let opened = false;
 
-/** The page's one `h1`, which takes the focus when the page is come to, and its main actions. */
+/** The page's one `h1`, which takes the focus after a navigation, and its main actions. */
 export function PageHead({ title, name, count, children }: Props) {
   const head = useRef<HTMLHeadingElement>(null);
   useEffect(() => {
-    // A page that was opened anew begins at its top; who tabs through it already keeps the place.
+    // The first page after a load leaves the focus alone. A later one takes it only if no element has it.
     if (!opened) {
       opened = true;
       return;

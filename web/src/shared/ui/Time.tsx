@@ -8,17 +8,17 @@ interface Props {
   at: string | number | null | undefined;
   /** `moment`: 03:14 today. `age`: 4 min ago. `wall`: 14:02. `seconds`: 14:02:11. */
   as?: 'moment' | 'age' | 'wall' | 'seconds';
-  /** Where there is none: why. */
+  /** The reason that is shown if there is no time. */
   none?: string;
 }
 
-/** A moment in the reader's zone; from near, in UTC and as an age. */
+/** Shows a time in the user's time zone. Its tooltip has the time in UTC and the age. */
 export function Time({ at, as = 'moment', none = 'Unknown' }: Props) {
   const then = typeof at === 'number' ? at : parse(at);
   const fresh = then !== undefined && Math.abs(serverNow() - then) < 120_000;
   useNow(as === 'age' && fresh ? 1000 : 60_000);
   const hour12 = usePreference('hour12');
-  const [near, setNear] = useState(false);
+  const [wasHovered, setWasHovered] = useState(false);
   if (then === undefined) return <Unknown why={none} />;
   const now = serverNow();
   const clock = { hour12 };
@@ -28,14 +28,14 @@ export function Time({ at, as = 'moment', none = 'Unknown' }: Props) {
       : as === 'moment'
         ? moment(then, now, clock)
         : wall(then, clock, as === 'seconds');
-  // A list has a thousand of them: what is shown from near is made when somebody comes near. The element stays the
-  // same one then: a click that begins on one and ends on another is none.
+  // A list may have a thousand times, so the tooltip's text is computed only after the pointer has entered. The
+  // `Tooltip` is always rendered: adding it then would replace the element, and a click that had begun would be lost.
   return (
-    <Tooltip label={near ? `${exact(then)} · ${age(then, now, clock)}` : ''}>
+    <Tooltip label={wasHovered ? `${exact(then)} · ${age(then, now, clock)}` : ''}>
       <time
         dateTime={new Date(then).toISOString()}
         style={{ whiteSpace: 'nowrap' }}
-        onPointerEnter={near ? undefined : () => setNear(true)}
+        onPointerEnter={wasHovered ? undefined : () => setWasHovered(true)}
       >
         {text}
       </time>
@@ -43,7 +43,7 @@ export function Time({ at, as = 'moment', none = 'Unknown' }: Props) {
   );
 }
 
-/** What is not known is a dash with its reason, never a zero. */
+/** Shows a dash for an unknown value, with the reason in its tooltip. */
 export function Unknown({ why }: { why: string }) {
   return (
     <Tooltip label={why}>

@@ -73,6 +73,7 @@ async fn begin_under_lock(session: &mut Session) -> Result<Option<BinlogPosition
     }
     session.run(ACTION, BEGIN).await?;
     let position = end_of_log(session).await?;
+    // The timeout returns to the value that `prepare_reading` has set.
     session
         .run_all(ACTION, &["UNLOCK TABLES", "SET SESSION lock_wait_timeout = 7"].map(String::from))
         .await?;

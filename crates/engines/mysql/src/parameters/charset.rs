@@ -34,7 +34,8 @@ pub(crate) fn with_implied(settings: &BTreeMap<String, String>) -> BTreeMap<Stri
     all
 }
 
-/// Returns the character set and the collation, as far as they are chosen or implied.
+/// Returns the character set and the collation, as far as they are chosen or implied. Callers put
+/// them unquoted into SQL and option files, so a value that is not a plain word is left out.
 pub(crate) fn chosen(settings: &BTreeMap<String, String>) -> Vec<(&'static str, String)> {
     let all = with_implied(settings);
     let is_word = |value: &&String| value.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');

@@ -47,6 +47,9 @@ const BEHAVIOUR_KINDS: [&str; 12] = [
 /// - `part`: NULL for the object itself, or a label such as `columns of `.
 /// - `age`: the number of transactions since its last change.
 /// - `definition`: the text that is compared.
+///
+/// Constraints of the types `n` (not null) and `t` (trigger) are compared as columns and triggers.
+/// `ts_insert_blocker` is TimescaleDB's own trigger on a hypertable, which is not copied.
 const OBJECTS: &str = "
 SELECT
     'pg_namespace'::regclass AS class,

@@ -61,6 +61,7 @@ pub(super) async fn extension_tables(
         admin.query_scalar(CREATED, &[]).await.map_err(sql("listing the extensions"))?;
     // The jobs of `pg_cron` are not copied as rows. The module `jobs` moves them.
     let gets_rows = |name: &String| {
+        // `installed` has `true` for an extension that the database's owner creates.
         let is_writable = installed.get(name) == Some(&true) || extensions::is_offered(name);
         is_writable && created.contains(name) && name != jobs::EXTENSION
     };
@@ -106,6 +107,7 @@ pub(super) async fn delete_rows(node: &Node, tables: &[QualifiedName]) -> Result
 /// Returns a login of the cluster's user that, like replication, fires no triggers and checks no
 /// foreign keys. The source has done that already.
 pub(super) async fn replica_login(node: &Node) -> Result<Login> {
+    // Among other rights, this grants the user the right to set `session_replication_role`.
     monitoring::repair(node).await?;
     let options = format!(
         "{} -c {REPLICATION_ROLE}=replica",

@@ -84,6 +84,7 @@ impl Engine for Dragonfly {
 
     async fn after_start(&self, node: &Node) -> Result<()> {
         startup::apply_pending_flags(node).await?;
+        // A new primary gets its first snapshot here, as `prepare_start` requires one from now on.
         if files::exists(node.paths.data.join(config::NEW_MARKER)) {
             save(node, config::SNAPSHOT_PREFIX).await?;
         }
@@ -168,6 +169,7 @@ impl ManagedServer for Dragonfly {
         let summary = config::summary_path(node, config::SNAPSHOT_PREFIX);
         let role = files::read_to_string(data.join(config::ROLE_FILE))
             .map_err(|_| data_lost(node, &data.join(config::ROLE_FILE)))?;
+        // An isolated instance, which no client can reach, starts without the repair and the flags.
         let is_served = node.exposure == Exposure::Served;
         if is_served {
             snapshot_files::repair(node).await?;

@@ -5,7 +5,7 @@ import { PolicyRow } from './PolicyRow';
 import { StoragesRow } from './StoragesRow';
 import classes from './Safeguards.module.css';
 
-/** What holds for all backups of a cluster: where they are read, what they have to prove. */
+/** The settings for all backups of a cluster: their storages, the backup policy, and the checks of restore tests. */
 export function SafeguardsCard({ project, cluster }: { project: string; cluster: Cluster }) {
   return (
     <Card

@@ -4,7 +4,7 @@ import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { LinkButton } from '~/shared/ui/LinkButton';
 import { useRemoveStorage } from '../queries';
 
-/** Only what holds no backup can be forgotten; the server says which ones are in the way. */
+/** Removes a storage. The server refuses with 409 while it has backups, and the dialog then links to them. */
 export function RemoveStorageDialog({
   project,
   storage,

@@ -117,8 +117,10 @@ pub(super) fn missing_memberships(plan: &Plan, present: &Rights) -> Vec<Membersh
     let has = |wanted: &Membership| {
         present.memberships.iter().any(|m| {
             let has_options = m.inherits == wanted.inherits && m.may_set == wanted.may_set;
-            let is_fixed = present.major < ROLE_OPTIONS_SINCE || m.member == present.user;
-            let is_enough = has_options || is_fixed && (m.inherits || !wanted.inherits);
+            // Before version 16, and for the cluster's user, other options are accepted too, unless
+            // the member should inherit and does not.
+            let is_lenient = present.major < ROLE_OPTIONS_SINCE || m.member == present.user;
+            let is_enough = has_options || is_lenient && (m.inherits || !wanted.inherits);
             m.role == wanted.role && m.member == wanted.member && is_enough
         })
     };
@@ -148,7 +150,8 @@ fn grant_sql(plan: &Plan, m: &Membership) -> String {
     }
     let admin = if is_admin { "ADMIN TRUE, " } else { "" };
     let grant = format!("{grant} WITH {admin}INHERIT {}, SET {}", m.inherits, m.may_set);
-    // Only its grantor can revoke a membership.
+    // Only its grantor can revoke a membership, so the cluster's user is named as the grantor where
+    // it can be one: `is_own` means that it has kept the admin option that `create` gave it.
     if is_own && !is_to_user { format!("{grant} GRANTED BY {}", ident(plan.user())) } else { grant }
 }
 
@@ -164,6 +167,8 @@ pub(super) async fn set_memberships(admin: &Session, plan: &Plan, present: &Righ
             statements.push(revoke_sql(&m.role, &m.member));
         }
     }
+    // These roles become members of the cluster's user. PostgreSQL refuses circular memberships, so
+    // the user first loses its own membership in them.
     let members_of_user = plan
         .members_of_user
         .iter()

@@ -23,8 +23,9 @@ pub(super) struct CronJobs {
 }
 
 impl CronJobs {
-    /// Returns the statement that runs in place of this one, or `None` if none does. Calls
-    /// need the extension, so they fail in their place without it.
+    /// Returns the statement to run: one that writes to `cron.job` writes to [`TABLE`] instead. A
+    /// call such as `cron.schedule` is kept for [`Self::finish`], and gives `None`. Without the
+    /// extension (`has_cron`), a call is returned unchanged, and fails where the dump has it.
     pub async fn divert(
         &mut self,
         client: &Client,
@@ -53,6 +54,7 @@ impl CronJobs {
             client.batch_execute(&format!("DROP TABLE {TABLE}")).await.map_err(sql(ACTION))?;
         }
         if !self.calls.is_empty() {
+            // A dump turns `row_security` off, which makes the policy of `cron.job` an error.
             let calls = format!("BEGIN; SET LOCAL row_security = on;\n{}", self.calls.join("\n"));
             client.batch_execute(&calls).await.map_err(sql(ACTION))?;
             let own = "(SELECT * FROM cron.job WHERE database = pg_catalog.current_database())";
