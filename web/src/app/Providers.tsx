@@ -14,6 +14,7 @@ export function Providers({ children }: { children: ReactNode }) {
       <MantineProvider theme={theme} cssVariablesResolver={resolver} defaultColorScheme="auto">
         {children}
         <Notifications position="bottom-right" limit={3} autoClose={5000} />
+        {/* `say` in `shared/lib/announce.ts` writes texts for screen readers into these two elements. */}
         <div id="ms-live-polite" role="status" aria-live="polite" className="ms-visually-hidden" />
         <div
           id="ms-live-assertive"

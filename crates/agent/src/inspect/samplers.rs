@@ -27,7 +27,9 @@ use std::{
     time::Duration,
 };
 
-/// The intervals at which counters and the size of the data are read.
+/// The intervals at which counters and the size of the data are read. Samples start only with the
+/// control plane's measurements, which are normally 5 s apart. So each interval is a second less
+/// than a multiple of that, and a measurement that comes slightly early still starts a sample.
 const COUNTERS_INTERVAL_SECONDS: f64 = 14.0;
 const SIZE_INTERVAL_SECONDS: f64 = 59.0;
 /// Rates that are older than this count as unknown.

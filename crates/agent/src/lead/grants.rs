@@ -124,7 +124,8 @@ impl Agent {
             }
             last = answer.unwrap_or(PolledReplica { received: None, ..last });
             // The next poll comes sooner while a new grant is not in effect, as writes may wait for
-            // it. Any change of the wanted grant ends the pause.
+            // it. Any change of the wanted grant ends the pause. With `true`, `wants_grant` answers
+            // as if the replica were connected.
             let is_awaited = machine.lock().wants_grant(&replica, true) && !last.acknowledges;
             let polls_fast = is_awaited && changed_at.elapsed() < FAST_POLLING_PERIOD;
             let was_wanted = machine.lock().wants_grant(&replica, true);

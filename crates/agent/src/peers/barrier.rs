@@ -2,7 +2,8 @@
 //! a proxy takes part for each of them.
 //!
 //! If the connection is lost, the proxy leaves, which fails the barrier, and the member ends its
-//! pause of writes.
+//! pause of writes. Renamed messages keep their earlier names in JSON, as the other host may run an
+//! earlier version.
 
 use crate::{
     agent::{Agent, CallContext},

@@ -39,7 +39,8 @@ pub(crate) const ONLY_FILE: u32 = 0;
 const MAX_FRAME_BYTES: usize = 5 + CHUNK_BYTES;
 
 /// One message. Files are numbered, as a storage writes several at once. A source sends one file
-/// after the other, all with the number [`ONLY_FILE`].
+/// after the other, all with the number [`ONLY_FILE`]. Renamed variants keep their earlier names in
+/// JSON, as the other host may run an earlier version.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Frame {
     /// An entry of a source. For a file, `Opened` or `Unreadable` follows.

@@ -1,5 +1,8 @@
 //! A node's configuration files. They are in `run` and are rewritten before every start. The role
 //! must survive a restart without Mainstay, so it is stored in the data directory.
+//!
+//! The options here are MariaDB's; MySQL has its own in `mysql/config.rs`. The last part of this
+//! file reads and changes the settings of a running server, and MySQL uses [`configure`] too.
 
 use crate::{
     accounts::admin_statements,

@@ -71,6 +71,7 @@ impl BackupSource for Rke2 {
             parse_version(output).map(|_| "1.x".into())
         })
         .await;
+        // rke2 runs as Mainstay's own user, root, and not as the user that discovery has chosen.
         programs.into_iter().map(|installed| InstalledEngine { user: None, ..installed }).collect()
     }
 

@@ -1,4 +1,5 @@
-//! Deletes archives and frees their space, unless the repository is append-only.
+//! Deletes archives and frees their space, unless the repository is append-only. It also measures a
+//! repository, and deletes a local one as a whole.
 //!
 //! In an append-only repository, a deletion only appends an entry: the archive is no longer listed,
 //! but its record and data stay, and can be recovered, until the repository is compacted on the

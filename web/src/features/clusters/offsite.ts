@@ -6,7 +6,7 @@ export type OffsiteRemedy =
   | { what: 'add_storage' | 'save_kit' | 'wait' | 'check_storage' }
   | { what: 'back_up'; storage: string };
 
-/** A staging copy gets its data from another cluster. */
+/** Whether the cluster should have an off-site backup. A staging copy needs none, because it gets its data from another cluster. */
 export const needsOffsite = (c: Cluster): boolean =>
   !c.copy && c.status !== 'deleted' && c.status !== 'deleting';
 
@@ -16,7 +16,7 @@ export const isOffsiteBehind = (c: Cluster): boolean =>
 export const offsiteTone = (c: Cluster): Tone =>
   c.offsite?.to && !isOffsiteBehind(c) ? 'good' : 'warn';
 
-/** Uploads and saved kits move the off-site restore point, and the event stream brings neither. */
+/** Whether the off-site restore point has to be polled. Uploads and saved recovery kits change it, and neither causes an event. */
 export const mayOffsiteMove = (c: Cluster): boolean =>
   needsOffsite(c) && c.offsite?.obstacle !== 'no_storage';
 

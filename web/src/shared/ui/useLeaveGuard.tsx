@@ -2,7 +2,7 @@ import { Button, Group, Modal, Text } from '@mantine/core';
 import { useBlocker } from '@tanstack/react-router';
 import { count } from '~/shared/lib/bytes';
 
-/** Asks before changes are left behind; what it answers is drawn by the page. */
+/** Asks before the user leaves a page with unsaved changes, whose number is `changed`. Returns the dialog, which the page must render. */
 export const useLeaveGuard = (changed: number) =>
   useLeaveQuestion(() => changed > 0, `Leave without saving the ${count(changed, 'change')}?`);
 

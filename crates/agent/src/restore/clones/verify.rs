@@ -2,6 +2,9 @@
 //! was not written since a backup is also compared with that backup's hashes, which find a zeroed
 //! or stale page too.
 //!
+//! The copy is a cluster that was started from reflinks of a running node, without reading them.
+//! This reads a second set of those reflinks, which nobody writes to ([`UNVERIFIED_LABEL`]).
+//!
 //! No lock of the node is held, so the copy can be restarted, refreshed and deleted meanwhile. If
 //! its files are deleted, the verification ends with an error.
 

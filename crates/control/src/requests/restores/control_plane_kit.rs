@@ -1,5 +1,6 @@
 //! The recovery kit: the key of Mainstay's own backups, and the storages that have them. It is
-//! for administrators only.
+//! for administrators only, as are the other requests here: they list and start those backups,
+//! rotate their key, and delete the backups that earlier versions made.
 
 use crate::{
     App,
@@ -137,6 +138,7 @@ async fn delete_earlier_backups(app: &App) -> Result<()> {
         let Some(repository) = self_backup::legacy_repository(app, row).await? else {
             return Ok(());
         };
+        // A last backup without `repository` is one that an earlier version made.
         if location::accepts_new_backups(row)
             && self_backup::load_status(app, row)
                 .await?

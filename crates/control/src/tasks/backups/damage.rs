@@ -1,5 +1,5 @@
 //! Marks everything as damaged that uses data which a restore, a backup or a prune has found
-//! damaged.
+//! damaged. It also updates the health of the storages in which damage was found.
 
 use crate::{
     App,
@@ -37,7 +37,7 @@ async fn update_damaged_storages(app: &App) -> Result<()> {
         row.last_check
             .iter()
             .flat_map(|check| &check.rows)
-            .any(|row| row.name == damage::DAMAGE_CHECK)
+            .any(|item| item.name == damage::DAMAGE_CHECK)
     });
     for row in rows {
         let mut tx = app.store.begin_write().await?;

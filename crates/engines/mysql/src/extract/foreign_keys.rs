@@ -28,6 +28,7 @@ pub(super) async fn rename_foreign_keys(
     table: &str,
     stage: &str,
 ) -> Result<()> {
+    // A copied key whose name was in use got a suffix from `stage`, as a copied trigger does.
     let suffix = staging_trigger_name("", stage);
     let taken = foreign_key_names(session, database).await?;
     let mut clauses = vec![];

@@ -1,7 +1,8 @@
 //! Live migration: follows a source that keeps accepting writes, with logical replication.
 //!
 //! The servers do the initial copy and the replication themselves. The objects created for that are
-//! named after the migration on both sides, so that a repeated call finds them.
+//! named after the migration on both sides, so that a repeated call finds them. That `name` is
+//! `mainstay_` and the ID of the operation, which begins with `op_`.
 
 use super::{
     OriginalSource,
@@ -42,7 +43,7 @@ const DEFAULT_MAX_RETAINED: u64 = 50 << 30;
 /// The copy fails after this many errors. Until then, the server retries by itself.
 const MAX_ERRORS: i64 = 5;
 /// The stages of a migration, which the subscription's comment stores: copying the rows, creating
-/// the indexes, and only replicating.
+/// the indexes, and only replicating ([`STAGE_COMPLETE`]).
 const STAGE_COPYING: &str = "copying";
 const STAGE_FINISHING: &str = "finishing";
 
@@ -425,6 +426,7 @@ pub(crate) async fn drop_restored_subscriptions(node: &Node) -> Result<()> {
         let mut node = node.clone();
         node.plan.accounts.user.database = Some(row.cell(1)?);
         let Some(session) = connect_if_exists(&node).await? else { continue };
+        // This address does not exist, so dropping the subscription cannot reach the source.
         change_subscription(
             &session,
             &format!("ALTER SUBSCRIPTION {name} CONNECTION 'host=/nowhere'"),

@@ -5,6 +5,9 @@
 //! each table and partition is published separately, after it has one, and is removed from the
 //! publication when it loses it. The comment of the publication stores the identities that were
 //! changed.
+//!
+//! `name` is always `mainstay_<operation ID>`, so it needs no quotes. The publication, the
+//! replication slot, the event trigger and the schema of its function all have this name.
 
 use super::{
     FROM_USER_TABLES, OriginalSource,

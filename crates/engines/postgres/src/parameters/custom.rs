@@ -94,7 +94,8 @@ SELECT DISTINCT n
     if quoted.is_empty() {
         return Ok(());
     }
-    // The lock keeps the maintenance of the server from making the same grant at the same time.
+    // The lock keeps the periodic maintenance, which calls `allow_stored`, from making the same
+    // grant at the same time.
     let grant = format!(
         "SET LOCAL synchronous_commit = local; SELECT pg_advisory_xact_lock(1); \
          GRANT SET ON PARAMETER {} TO {} WITH GRANT OPTION",

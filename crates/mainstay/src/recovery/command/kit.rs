@@ -1,5 +1,5 @@
 //! Reads the key file of `mainstay recover`: a recovery key, or a recovery kit that also names the
-//! storages.
+//! storages. It also chooses which of a kit's storages to recover from.
 
 use super::list::holds;
 use mainstay_api_types::{AddStorage, FoundBackup, FoundRepositoryView, KIT_FORMAT, RecoveryKit};

@@ -15,6 +15,7 @@ export function ActivityCard({
 }: {
   project: string;
   cluster: string;
+  /** The card's position in the overview on a narrow screen. `Overview.module.css` reads it as `--order`. */
   order: number;
 }) {
   const { data } = useQuery(activityQuery(project, cluster));

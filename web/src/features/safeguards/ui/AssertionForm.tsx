@@ -7,12 +7,13 @@ import classes from './Safeguards.module.css';
 
 interface Props {
   assertion?: Assertion;
+  /** The names of the cluster's other assertions, which this one must not have. */
   others: readonly string[];
   onDone: (a: Assertion) => void;
   onCancel: () => void;
 }
 
-/** A name, a question in the engine's own words, and what its answer has to be. */
+/** The form for one assertion of a restore test: its name, its query and the expected result. */
 export function AssertionForm({ assertion, others, onDone, onCancel }: Props) {
   const [name, setName] = useDraft(`check-${assertion?.name ?? ''}-name`, assertion?.name ?? '');
   const [query, setQuery] = useDraft(

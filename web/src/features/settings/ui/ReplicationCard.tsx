@@ -11,7 +11,10 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { replicationModes } from '../replication';
 import classes from './SettingsPage.module.css';
 
-/** Only with several hosts. It has a button, because arrow keys choose each mode that they pass. */
+/**
+ * The card for changing a cluster's replication mode. It is shown only if Mainstay has several hosts. The choice is saved with a button,
+ * because the arrow keys select each radio button that they pass.
+ */
 export function ReplicationCard({ project, cluster: c }: { project: string; cluster: Cluster }) {
   const engineTitle = useEngineTitle();
   const engine = useQuery(enginesQuery(project)).data?.items.find((e) => e.name === c.engine);

@@ -63,7 +63,8 @@ pub(super) async fn start_next(
         .map(|run| run.stage);
     let (next, to) = choose_stage(app, topology, span, work, last_stage).await?;
     if matches!(next, WindowStage::Restart(_)) {
-        // The restart would leave the connections that survive a promotion with the old gateway.
+        // Some connections survive the restart's promotion. They are closed here if they go through
+        // a replaced gateway, which would otherwise keep them.
         end_old_connections(app, cluster).await;
     }
     let mut tx = app.store.begin_write().await?;
