@@ -259,6 +259,7 @@ impl WalArchiver for Postgres {
     }
 }
 
+/// The output of `pg_receivewal`, which [`permanent_error`] reads.
 fn receiver_log(node: &Node) -> PathBuf {
     node.paths.log.join("log-keeper.log")
 }
@@ -296,6 +297,7 @@ fn receiver_spec(node: &Node, spool: &Path) -> InstanceSpec {
 
 /// Returns the LSN up to which the connected `pg_receivewal` has flushed the WAL.
 async fn receiver_flush_lsn(session: &super::connect::Session) -> Result<Option<u64>> {
+    // `mainstay_log` is the value of `ARCHIVE_SLOT`.
     const FLUSH_LSN: &str = "SELECT flush_lsn::text FROM pg_stat_replication WHERE application_name = 'mainstay_log' AND flush_lsn IS NOT NULL";
     let text: Option<String> = session
         .query_opt_scalar(FLUSH_LSN, &[])

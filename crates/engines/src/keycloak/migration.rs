@@ -188,8 +188,9 @@ async fn adapt_copy(node: &Node, mut migrated: MigratedData) -> Result<MigratedD
     migrated
         .notes
         .extend(warnings.chain([import_checks::administrator_warning()]).map(|c| c.detail));
-    // The rows of `jgroups_ping` are the addresses of the source's servers. Without a comment on
-    // `credential`, the administrator's password is set after the server has upgraded the schema.
+    // The rows of `jgroups_ping` are the addresses of the source's servers. The comment on
+    // `credential` is Mainstay's marker of the administrator's password. It is removed, so that the
+    // password is set only after the server has upgraded the schema.
     let statements = format!(
         "DO $$ DECLARE moved regclass; BEGIN
            FOR moved IN SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace

@@ -98,8 +98,8 @@ verbs! {
     GetReplicaPositions as "ReplicasData" { cluster: ClusterId, primary: NodeId, with_stopped: bool, stopped_by: Option<i64> } -> Vec<ReplicaPositions>;
     /// Streams a copy of the node's data to another host, to seed a new replica, as frames of the
     /// agent's `relay`. `password` is the cluster's replication password. With `barrier`, it is the
-    /// capture of a shard. With `lent`, the engine's files of that name are sent instead. Older
-    /// hosts ignore `compress`.
+    /// capture of a shard. `lent` names a set of files to send instead: the data of a stopped node,
+    /// or files that the engine selects (`serve_files`). Older hosts ignore `compress`.
     StreamNodeData as "CopyNode" { node: NodeId, password: Secret, #[serde(default)] barrier: Option<GroupBarrier>, #[serde(default)] lent: Option<String>, #[serde(default)] compress: bool } -> Done;
 }
 

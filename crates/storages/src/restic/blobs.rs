@@ -248,7 +248,8 @@ impl Blobs {
     }
 
     /// Visits every node below `root` in path order, each directory before its entries. It is
-    /// iterative, so that no tree is too deep. Returns the tree with the most chunks.
+    /// iterative, so that no tree is too deep. Returns the tree with the most chunks, which an
+    /// incremental backup caches for its base.
     pub fn walk(
         &self,
         root: &TreeId,

@@ -10,7 +10,7 @@ export interface BackupsSearch {
   from?: string;
   until?: string;
   sort?: string;
-  /** The open drawer. */
+  /** The ID of the backup whose drawer is open. */
   backup?: string;
   /** The open schedule dialog: a name, or `+` for a new one. */
   schedule?: string;

@@ -163,7 +163,7 @@ function subscribeMine(listener: () => void) {
   return () => mineListeners.delete(listener);
 }
 
-/** Returns those IDs. An operation's events may arrive before the response that names it as the user's own. */
+/** Returns those IDs, and renders again when one is added, because an operation's events may arrive before the response that adds it. */
 export const useMyOperations = () => useSyncExternalStore(subscribeMine, () => mine);
 
 /** How many operation bars are mounted, by cluster name. */

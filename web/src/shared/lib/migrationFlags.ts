@@ -16,7 +16,7 @@ export const MIGRATION_LABELS = {
 
 const field = (name: keyof typeof MIGRATION_LABELS) => `“${MIGRATION_LABELS[name]}”`;
 
-/** The tools of the engines have a `--file` too, but their name stands before it. */
+/** Each pattern with its replacement. `--file` is matched only in `with --file`, so that the option in `pg_dump --file` stays. */
 const REPLACEMENTS: [RegExp, string][] = [
   [/ \(--(with-roles|into)[^)]*\)/g, ''],
   [/--tls off/g, `${field('tls')}: ${field('tlsOff')}`],

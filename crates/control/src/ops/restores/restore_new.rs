@@ -388,8 +388,8 @@ pub(crate) async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<
     Ok(())
 }
 
-/// Returns the notes for the user: warnings about collations and changed names, and how far a log
-/// was replayed. If `accepted` is `Some`, it also puts the failed checks there.
+/// Returns the notes for the user: warnings about collations, extensions and changed names, and how
+/// far a log was replayed. If `accepted` is `Some`, it also puts the failed checks there.
 pub(crate) fn findings(checks: Vec<Check>, accepted: &mut Option<Vec<String>>) -> Vec<String> {
     if let Some(differences) = accepted {
         *differences = checks

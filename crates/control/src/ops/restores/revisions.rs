@@ -49,7 +49,8 @@ pub async fn undo_stage(cx: &StepContext<App>, topology: &Topology) -> Result<()
 pub async fn switch(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     node_steps::stop_nodes(cx, topology.replicas_first()).await?;
     let aside = label(UNRAISED, &cx.operation);
-    // These come first, as their data and the copy must never run as two clusters.
+    // The data of the other nodes is moved aside first, as it and the copy must never run as two
+    // clusters.
     for node in topology.replicas() {
         let plan = topology.plan(node)?;
         call_agent(cx, ReclaimNode { plan: plan.clone() }).await?;

@@ -1,5 +1,5 @@
 //! Makes this host the first host, the one that runs the active control plane. It runs before the
-//! control plane is opened.
+//! control plane is opened. It also copies an installation's database file to a shared store.
 //!
 //! The first host is the one that runs the control plane. It has no `member` identity, and where a
 //! host is an `Option`, `None` means the first host.
@@ -91,7 +91,8 @@ pub async fn become_first(
         store::audit::append(&mut tx, &audit_entry(&old, &new, now)).await?;
         store::hosts::put(&mut tx, &Host { member: Some(member), ..old }).await?;
     }
-    // Until now it may have had the name of the machine that the control plane ran on.
+    // The row of a first host may have an empty name, which stands for the name of the machine that
+    // runs the control plane (see `hosts::all`). From now on the name is stored.
     let name = if new.name.is_empty() { name.into() } else { new.name.clone() };
     store::hosts::put(&mut tx, &Host { member: None, name, ..new }).await?;
     store::kv::put(&mut tx, FIRST_HOST_KEY_ENTRY, public_key).await?;

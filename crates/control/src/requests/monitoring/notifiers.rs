@@ -1,4 +1,5 @@
-//! Notifiers: where notifications are sent, and which.
+//! Notifiers (notification channels): the requests that add, change, test and remove them, and the
+//! functions that send a notification through one.
 
 use crate::{
     App,

@@ -221,6 +221,8 @@ async fn find_usable_kit(app: &App) -> Result<Kit> {
         let changed_at = kits::changed_at(&mut *app.store.read().await?, row, &rows).await?;
         if Some(changed_at) <= saved_at {
             let last = self_backup::load_status(app, row).await?.last;
+            // An own backup without `repository` was made by an earlier version for other keys, so
+            // the recovery kit does not open it.
             backups.push(
                 last.filter(|last| last.repository.is_some() && !is_unreachable(row))
                     .map(|last| last.at)

@@ -1,4 +1,5 @@
-//! Forgets a storage that is lost, with what it held. Nothing is deleted in the storage itself.
+//! Forgets a storage that is lost or removed, with what it held, and sends its future backups to
+//! another storage. Nothing is deleted in the storage itself.
 
 use crate::services::{
     backups::{self, cluster_storages},

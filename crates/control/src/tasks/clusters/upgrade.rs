@@ -17,7 +17,7 @@ pub async fn all(app: &App) -> Result<()> {
 }
 
 /// While another operation works on the cluster, the upgrade waits, if necessary for the next
-/// window. It also waits for that if it would not end in this one.
+/// window. It also waits for the next window if its pause of clients would not end in this one.
 async fn start_if_due(app: &App, cluster: &Cluster) -> Result<()> {
     let Some(scheduled) = &cluster.setup.planned_upgrade else { return Ok(()) };
     let has_time = schedule::fits_in_window(
@@ -30,5 +30,6 @@ async fn start_if_due(app: &App, cluster: &Cluster) -> Result<()> {
     }
     let planned = upgrades::plan(app, cluster, Some(&scheduled.version)).await?;
     let by = Actor { name: scheduled.requested_by.clone(), ..Actor::mainstay() };
+    // `false` skips the rehearsal, which has run when the upgrade was planned.
     upgrades::upgrade(app, &by, cluster, planned, false).await.map(drop)
 }

@@ -128,7 +128,8 @@ async fn clear_further_database(
     entries: &[Entry],
 ) -> Result<()> {
     DatabaseManager::check_name(&MariaDb, name)?;
-    // The scheduled events of other databases go on.
+    // Only the sessions of the migration and of this database are killed, so that the scheduled
+    // events of other databases go on.
     let sessions = format!(
         "{CLIENT_IDS} AND (USER = '{MIGRATION_NAME}' OR CAST(DB AS BINARY) = {})",
         literal(name)

@@ -1,6 +1,8 @@
 //! Connection settings for the migration source and the cluster. PostgreSQL's tools get them as
 //! environment variables, so that no password is in an argument. They connect to the source's
 //! validated IP address, and verify the certificate against its host name.
+//!
+//! This also runs queries on either server with `psql`, and converts its errors.
 
 use crate::{
     access::port,

@@ -419,7 +419,8 @@ impl Loader<'_> {
         }
         custom::allow(self.node, &statement.stored_settings()).await?;
         let adapted = match self.accounts.adapt(statement).await? {
-            // This would let clients in, so it is only noted.
+            // A grant on the database could let clients in during the load. So it is not run here;
+            // `adapt` has recorded it.
             Some(_) if statement.is_on("DATABASE") => return Ok(()),
             None => self.rewrite(statement).await?,
             adapted => adapted,
@@ -447,7 +448,8 @@ impl Loader<'_> {
             self.triggers.set_disabled(&self.client, table, is_off).await?;
             return Ok(Some(user_triggers));
         }
-        // A dump turns policies into errors, but they apply to a view's restricted owner.
+        // A dump sets `row_security = off`, so a query to which a policy applies fails. A refresh
+        // runs as the view's owner, to whom policies may apply, so it needs the setting on.
         if statement.starts_with_words("REFRESH") {
             return Ok(Some(format!("SET LOCAL row_security = on; {}", statement.text)));
         }

@@ -8,7 +8,7 @@ import { CopyField } from '~/shared/ui/CopyField';
 import { useVerb } from '../queries';
 import classes from './Overview.module.css';
 
-/** How clients on other machines get to a cluster: the server listens for them first, then the endpoint moves there. */
+/** Lists the steps that let clients on other machines reach a cluster. Its button does the last one, which moves the endpoint. */
 export function NetworkDialog({
   project,
   cluster: c,
@@ -34,7 +34,7 @@ export function NetworkDialog({
       Network access
     </Anchor>
   );
-  // What was refused is asked anew after the restart: it is another order.
+  // After an error, the user may restart Mainstay and try again. That is a new request, so it gets a new idempotency key.
   const move = () =>
     act.mutate(
       { verb: 'move-endpoint', key },
