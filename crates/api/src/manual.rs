@@ -35,7 +35,8 @@ pub fn respond(path: &str, request_headers: &HeaderMap) -> Option<Response> {
     Some(if is_folder { to_folder() } else { not_found() })
 }
 
-/// A debug build must not leave the folder on the disk.
+/// Returns a file of the manual. A debug build reads it from the disk, so a name that could lead
+/// out of the folder, such as one with `..`, is refused.
 fn read(name: &str) -> Option<EmbeddedFile> {
     let is_plain = |part: &str| !part.is_empty() && !part.starts_with('.') && !part.contains('\\');
     if name.split('/').all(is_plain) { Files::get(name) } else { None }

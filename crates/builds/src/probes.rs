@@ -1,5 +1,5 @@
 //! Remembers for a few minutes what the repositories have answered, so that the choice of a build
-//! can pass over a source that is unreachable, out of date or not fixed.
+//! can skip a source that is unreachable, is out of date, or lacks the fix for a known fault.
 
 use mainstay_model::build::Build;
 use std::{

@@ -25,6 +25,8 @@ use std::path::{Path, PathBuf};
 /// copy.
 pub const SEGMENTS_DIR: &str = "log";
 
+// Stored snapshots have these keys, so their values cannot change with the names in the code.
+
 /// The metadata key for the WAL position at which a snapshot of the WAL archive starts.
 pub const KEY_FROM: &str = "from";
 /// The metadata key for the time up to which the WAL archive is complete with this snapshot.

@@ -9,7 +9,7 @@ import { useStanding } from '~/shared/lib/role';
 import { active } from '~/shared/ui/OperationBar';
 import classes from './NavBar.module.css';
 
-/** What stands behind a noun in the navigation: a number is work or trouble, and `trouble` says in words what needs a person. */
+/** The badge after an entry of the navigation. With `trouble`, which is its text for screen readers, it is a warning; otherwise a count. */
 export function Mark({ number, trouble }: { number?: number; trouble?: string }) {
   if (trouble) {
     return (
@@ -22,7 +22,7 @@ export function Mark({ number, trouble }: { number?: number; trouble?: string })
   return number ? <span className={classes.count}>{number}</span> : null;
 }
 
-/** Clusters alone are counted whole. */
+/** Counts all clusters, whereas the other marks count only what is running or needs attention. */
 export function ClustersMark({ project }: { project: string }) {
   return <Mark number={useQuery(clustersQuery(project)).data?.items.length} />;
 }
@@ -32,7 +32,7 @@ export function StoragesMark({ project }: { project: string }) {
   return bad > 0 ? <Mark number={bad} trouble={`${count(bad, 'storage')} unhealthy`} /> : null;
 }
 
-/** What runs is work; what is stuck waits for somebody. */
+/** Warns of the stuck operations if there are any, and otherwise counts the running ones. */
 export function OperationsMark({ project }: { project: string }) {
   const running = useQuery(recentOperationsQuery(project)).data?.items.filter(active) ?? [];
   const stuck = running.filter((o) => o.status === 'stuck').length;

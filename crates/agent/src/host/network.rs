@@ -1,5 +1,6 @@
 //! Networking between hosts: outgoing connections, this host's certificate, and the tunnels of its
-//! gateway.
+//! gateway. It also reads the saved failover setup, stores what a standby needs to take over, and
+//! checks whether this host reaches a storage.
 
 use crate::{
     agent::{Agent, CallContext},

@@ -13,6 +13,8 @@ impl Agent {
         verb: RebuildIndexes,
         context: &CallContext,
     ) -> Result<u64> {
+        // This refuses an outdated call and saves the plan. The lock is not held during the
+        // rebuild, which can take long.
         drop(self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?);
         let Some(maintenance) = self.engine(&verb.plan.engine)?.capabilities().maintenance else {
             return Ok(0);
@@ -24,6 +26,7 @@ impl Agent {
             maintenance.reindex(&node, &context.progress),
         )
         .await;
+        // The next probe then checks the collations again, instead of reporting the old result.
         self.maintenance.forget(&verb.plan.id);
         rebuilt
     }

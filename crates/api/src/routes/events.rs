@@ -40,9 +40,10 @@ pub(crate) async fn follow_changes(http: Http) -> Result<Response> {
     let last_event_id =
         parts.headers.get("last-event-id").map(|value| value.to_str().unwrap_or("?"));
     let subscription = shared.feed.subscribe(&project, last_event_id);
-    // Wait for the task first: objects that the client reads after the response must not change
-    // unnoticed.
+    // The feed's task is idle without clients. Wait until it follows changes, so that an object
+    // which the client reads after this response cannot change unnoticed.
     shared.feed.followed().await;
+    // The client fetches again what it has read before this version.
     let version = shared.feed.missed_until(&project);
     let hello =
         json!({ "seq": subscription.at, "version": version, "server_time": shared.app.now() });

@@ -17,7 +17,8 @@ pub(crate) async fn export_table(http: Http, id: String) -> Result<Response> {
     let format = query.word("as")?.unwrap_or(ExportFormat::Csv);
     let opened = open::find_audited(&call, &id, query.get("database")).await?;
     let mut chunks = opened.export(&call.app, name.into(), format).await?;
-    // The files of the command line are for loading.
+    // A CSV file from the browser may be opened in a spreadsheet, so its formulas are escaped. One
+    // from the command line is meant for loading into a database, so its values stay exact.
     let user_agent = http.parts.headers.get(header::USER_AGENT);
     let is_cli = user_agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Mainstay/"));
     if format == ExportFormat::Csv && !is_cli && !query.is_true("exact") {

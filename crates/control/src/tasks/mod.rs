@@ -79,6 +79,7 @@ fn spawn_all(tasks: &mut Tasks<'_>) {
     );
     tasks.spawn(backups::expire::NAME, backups::expire::run(app.clone(), shutdown.clone()));
     tasks.spawn(monitoring::deliver::NAME, monitoring::deliver::run(app.clone(), shutdown.clone()));
+    // This task runs even if it is disabled, and then makes only the copies that are asked for.
     tokio::spawn(backups::self_backup::run(
         app.clone(),
         tasks.is_enabled(backups::self_backup::NAME),

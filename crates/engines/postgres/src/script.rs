@@ -94,7 +94,8 @@ struct ScriptSection<'a> {
 
 impl ScriptSection<'_> {
     /// Runs the statements as the cluster's user. Tables of other roles can make them fail in many
-    /// ways, so each failure names the statement that gives access to those.
+    /// ways, so a failure names the statement that gives access to those. A syntax error, which is
+    /// recognized by its `field`, gets no such advice.
     async fn run_with_advice(&self, node: &Node, database: &str) -> Result<Vec<RowChange>> {
         let session = connect_owner_to(node, database).await?;
         match self.run(&session).await {

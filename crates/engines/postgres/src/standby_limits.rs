@@ -41,8 +41,8 @@ pub(super) fn wal_senders(node: &Node) -> String {
         .unwrap_or_else(|| DEFAULT_WAL_SENDERS.to_string())
 }
 
-/// Returns the node with its limits raised to those in its control file. A served primary needs no
-/// change.
+/// Returns the node with its limits raised to those in its control file. That applies to replicas
+/// and to isolated instances, as both replay WAL. A primary that serves clients needs no change.
 pub(super) async fn with_required_limits(node: &Node) -> Result<Node> {
     let mut node = node.clone();
     let is_replica = files::is_file(node.paths.data.join("standby.signal"));

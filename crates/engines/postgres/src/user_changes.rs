@@ -31,6 +31,7 @@ pub(super) fn ownership_note(node: &Node, before: &DbUser, after: &DbUser) -> Op
     }
     let owner = &node.plan.accounts.user.user;
     let name = sanitize(&after.name);
+    // The databases in which the user itself owns objects afterwards. An owner of all has none.
     let owned: &[String] = if after.access == DbAccess::Owner { &after.databases } else { &[] };
     // An empty list means all databases, so this user was an owner of all.
     if before.databases.is_empty() {

@@ -45,7 +45,8 @@ use std::{
 };
 use tokio::runtime::Handle;
 
-/// A key in the `tools` of a backup that has share groups and the settings of groups.
+/// A key in the `tools` of a backup that has share groups and the settings of groups. A restore
+/// warns if the key is missing, and does not read its value.
 pub(super) const MANIFEST_FORMAT_KEY: &str = "manifest";
 /// The limit for the bytes and for the offsets of a segment. Kafka counts both in 31 bits.
 const MAX_SEGMENT_SIZE: u64 = 1 << 30;

@@ -54,8 +54,9 @@ pub(super) fn connect_to_first_host(
 }
 
 /// Turns a host that may have been the first one into a member. The control plane tells it later
-/// where the first host is now.
+/// where the first host is now; until then, `first_host` is this host's own address.
 pub(super) fn become_member(data_dir: &Path, standby: &StandbyConfig) -> Result<()> {
+    // `server.json` has the address of the API, and marks a host that runs the control plane.
     let _ = std::fs::remove_file(data_dir.join("server.json"));
     if has_joined(data_dir) {
         return Ok(());

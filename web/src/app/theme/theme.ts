@@ -51,7 +51,7 @@ export const theme = createTheme({
         maw: 320,
       },
     },
-    // The head of a layer is no second banner of the page.
+    // The header of a dialog or drawer gets no role, so that screen readers do not find a second `banner` landmark.
     Modal: {
       defaultProps: {
         centered: true,

@@ -75,9 +75,10 @@ async fn advance(app: &App, tx: &mut Tx, cluster: &Cluster, progress: FirstBacku
     // only because of a take-over.
     let history = provenance.lineage.live().filter(|live| live.began_at >= provenance.claim.at);
     let is_recovered = history.is_some_and(|live| live.cause == HistoryCause::Recovery);
-    // Without an off-site storage, and for a test copy, only a recovery needs a first backup.
-    let is_due = is_recovered || progress.since.is_some();
-    if !is_due && (offsite.is_empty() || cluster.setup.copy.is_some()) {
+    // `since` is set for a new cluster, and for one that got its first off-site storage. Only these
+    // and a recovery need a first backup even without an off-site storage, or for a test copy.
+    let is_always_due = is_recovered || progress.since.is_some();
+    if !is_always_due && (offsite.is_empty() || cluster.setup.copy.is_some()) {
         return Ok(true);
     }
     let mut recent = cluster_backups.iter().filter(|b| Some(b.created_at) >= progress.since);

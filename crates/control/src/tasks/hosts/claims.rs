@@ -1,4 +1,5 @@
-//! Notices that this control plane was replaced while it runs.
+//! Notices that this control plane was replaced while it runs. A *claim* is the rank of a control
+//! plane. Each writes its claim to the storages, and one that finds a higher claim was replaced.
 
 use crate::{App, requests::hosts::claims::record_replacement, services::hosts::claims};
 use mainstay_model::Result;
@@ -29,11 +30,13 @@ pub async fn check_storages(app: &App) -> Result<()> {
     claims::refresh_storages(app, max_age, Duration::ZERO).await
 }
 
-/// The restart ends everything that is under way, as a crash would.
+/// Records the replacement, and restarts the process by cancelling the token `restart`. The restart
+/// ends everything that is under way, as a crash would.
 pub async fn restart_if_replaced(app: &App) -> Result<()> {
     let Some(replaced) = app.leadership.replaced() else { return Ok(()) };
     let recorded = record_replacement(app, &replaced).await;
-    // On a full disk, the next start finds the higher claim again.
+    // It restarts even if recording failed, as on a full disk: the next start finds the higher
+    // claim again.
     app.leadership.restart.cancel();
     recorded
 }

@@ -118,6 +118,7 @@ async fn refusal_advice(node: &Node, scratch: &Node, from: &Login) -> Result<Str
     let used: Vec<String> = query_json(scratch, from.clone(), SOURCE, EXTENSIONS).await?;
     let installed = installed_extensions(scratch).await?;
     let left_out = used.iter().filter(|name| installed.get(*name) != Some(&true));
+    // TimescaleDB's extension has the name of its engine, and the cluster has it already.
     let advice = left_out.filter(|name| **name != node.plan.engine).filter_map(|name| {
         let obstacle = extensions::obstacle(node, name)?;
         Some(format!("if it needs the extension {}: {obstacle}; otherwise ", sanitize(name)))

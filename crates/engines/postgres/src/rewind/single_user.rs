@@ -1,5 +1,6 @@
 //! Runs the server in single-user mode on the old data, so that no client and no other node can
-//! reach it.
+//! reach it. The *old data* is that of the former primary, and the *fork* is the point at which the
+//! new primary's timeline left its timeline.
 
 use crate::{
     config,
@@ -38,6 +39,8 @@ impl SingleUser {
         let service = config::service(&node);
         node.put_files(service.files).await?;
         remove_file(&node.paths.data.join("postmaster.pid")).await?;
+        // The isolated configuration lacks `wal_level = logical`, without which a logical slot
+        // would keep the server from starting.
         for slot in files::read_dir(node.paths.data.join("pg_replslot"))? {
             remove_dir(&slot?.path()).await?;
         }

@@ -222,6 +222,7 @@ function Deleted({ project, cluster, more }: Props & { more: ReactNode }) {
           </>
         ) : null}
       </Sentence>
+      {/* The dialog says how many backups are kept, so it gets them only if their list has no further page. */}
       {isRestoring ? (
         <UndeleteDialog
           project={project}

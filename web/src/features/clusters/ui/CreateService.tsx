@@ -28,7 +28,9 @@ interface Props {
   change: Part['change'];
 }
 
+/** The first step of the create wizard: the engine and its version. */
 export function CreateService({ engines, plans, search, choice, plannedVersion, change }: Props) {
+  // Whether the search text or the category hides the chosen engine in the catalogue.
   const isHidden = !found(engines, search).some((e) => e.name === choice?.engine.name);
   return (
     <Stack gap="lg">

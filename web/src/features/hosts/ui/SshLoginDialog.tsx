@@ -6,6 +6,10 @@ import { accessOf, hostKeyOf, NO_SSH, SSH_SECRETS, sshBlocked, type SshDraft } f
 import { HostKey } from './HostKey';
 import { SshFields } from './SshFields';
 
+/**
+ * Sets the SSH login of a host. The server refuses an unknown or changed host key, and sends its fingerprint. The dialog shows that in
+ * place of an error, and the user confirms it and saves again.
+ */
 export function SshLoginDialog({
   project,
   host: h,

@@ -28,13 +28,14 @@ export function CreateTokenDialog({ project, onClose }: { project: string; onClo
   const act = useCreateToken(project);
   const fault =
     name.trim() === '' ? 'Enter a name that shows what the token is used for.' : undefined;
-  const late =
+  const daysFault =
     days === '' || (typeof days === 'number' && days > 0)
       ? undefined
       : 'Enter a number of days, such as 30, or leave the field empty.';
   const send = () => {
     setTried(true);
-    if (fault || late || (role === 'copies' && Object.keys(limitFaults(copies)).length > 0)) return;
+    if (fault || daysFault || (role === 'copies' && Object.keys(limitFaults(copies)).length > 0))
+      return;
     const access = role === 'copies' ? { copies } : { role };
     act.mutate({
       key,
@@ -108,7 +109,7 @@ export function CreateTokenDialog({ project, onClose }: { project: string; onClo
         description="In days. Leave empty for a token that never expires"
         value={days}
         onChange={setDays}
-        error={late ?? errorAt(act.error, 'expires')}
+        error={daysFault ?? errorAt(act.error, 'expires')}
       />
     </ConfirmDialog>
   );
