@@ -93,6 +93,7 @@ impl OpenStorages {
             StorageLocation::Sftp(location) => {
                 let sftp = Sftp::new(self.sftp_client(spec, location)?, CLAIMS_DIRECTORY);
                 let add = move |_| {
+                    // `put` writes each file to `tmp` first, and then renames it.
                     sftp.client.block_on(sftp.make_dirs(&format!("{}/tmp", sftp.root)))?;
                     sftp.client
                         .block_on(sftp.put(&format!("{}/{name}", sftp.root), &content))

@@ -1,4 +1,4 @@
-//! Calls the functions of routes without the API.
+//! Lets tests call the functions of routes directly, without HTTP.
 
 use crate::{project, test_actor};
 use mainstay_api_types as dto;
@@ -44,7 +44,8 @@ pub async fn add_node(app: &App, cluster: &Cluster) -> Result<OperationId> {
     start(addition::add_node(call(app).await?, cluster.id.to_string(), Default::default())).await
 }
 
-/// The request for a backup that is kept until it is deleted. The default follows the policy.
+/// The request for a backup that is kept until it is deleted. A backup that is made with the
+/// default request expires by the retention policy.
 pub fn kept_backup() -> dto::CreateBackup {
     dto::CreateBackup { keep: true, ..Default::default() }
 }

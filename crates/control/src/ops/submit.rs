@@ -1,4 +1,5 @@
-//! Submits operations.
+//! Builds the submissions of operations, runs child operations, and names the directories that
+//! operations create.
 
 use crate::App;
 use mainstay_model::{ProjectId, Result, cluster::Cluster};
@@ -9,11 +10,13 @@ pub fn subject(cluster: &Cluster) -> OperationSubject {
     subject_of(&cluster.project, cluster.name.as_str(), cluster.id.as_str())
 }
 
+/// `key` is what the operation locks. `name` is the cluster's name, and empty if there is no
+/// cluster.
 pub fn subject_of(project: &ProjectId, name: &str, key: &str) -> OperationSubject {
     OperationSubject { project: project.as_str().into(), cluster: name.into(), key: key.into() }
 }
 
-/// Submits `O` with its own state type, so that no caller builds JSON.
+/// Builds the submission of `O` from its own state type, so that no caller builds JSON.
 pub fn submission<O: Operation>(
     state: &O::State,
     subject: Option<OperationSubject>,
@@ -24,7 +27,7 @@ pub fn submission<O: Operation>(
     Ok(Submission { kind: O::KIND, state, subject, lock, requested_by: by.into() })
 }
 
-/// Runs `O` as a child of another operation.
+/// Runs `O` as a child of another operation. A repeated step finds the same child again by `key`.
 pub(crate) async fn child<O: Operation>(
     cx: &mainstay_operations::StepContext<App>,
     key: &str,

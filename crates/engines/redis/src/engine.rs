@@ -73,6 +73,8 @@ impl Engine for RedisFamily {
 
     async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
         let mut observation = probe::probe(node, now).await;
+        // Sharding is reported like an extension, so that the advisories about shards are shown
+        // only for clusters that have them.
         let shards = node.plan.shard.iter().map(|_| SHARDS_FEATURE.to_string());
         observation.health.extensions = Some(shards.collect());
         observation

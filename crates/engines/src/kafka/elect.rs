@@ -83,6 +83,7 @@ pub(super) async fn elect_missing_leaders(
             &lost_brokers,
         ) {
             // Kafka refuses a list with a broker that is no longer registered.
+            // This node is `emptied_broker` while it joins again, and stays in the list.
             best_first.retain(|id| *id == own_id || !lost_brokers.contains(id));
             tracing::warn!(
                 "the Kafka partition {} has no leader; broker {} has most of it and is elected",

@@ -27,6 +27,8 @@ pub(crate) async fn run(data_dir: &Path, stops_engines: bool, hands_over: bool) 
         hand_over::run(&data_dir).await;
     }
     match data_dir::lock_holder(&data_dir) {
+        // The service hands over when the machine shuts down, so the databases must stop even if
+        // Mainstay hangs.
         Some(pid) if hands_over => stop_or_kill(&data_dir, pid).await?,
         Some(pid) => stop_up(&data_dir, pid).await?,
         None => note(format!("mainstay up is not running on {}", data_dir.display())),

@@ -49,6 +49,7 @@ pub fn read_and_hash(
 struct SnapshotRead {
     tree: FileTree,
     progress: Progress,
+    /// Set by the thread pool when the caller has stopped waiting for the read.
     abandoned: Arc<AtomicBool>,
 }
 

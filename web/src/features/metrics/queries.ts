@@ -4,10 +4,10 @@ import { keys } from '~/api/keys';
 
 export type Range = '15m' | '1h' | '24h' | '7d' | '30d';
 
-/** Of a day or more there are averages, which change slowly. */
+/** Whether the range is a day or more. The server then returns averages, which change slowly. */
 export const isLong = (range: Range): boolean => range !== '15m' && range !== '1h';
 
-/** What the nodes used lately. The newest answer takes the place of the one before: nothing piles up in the page. */
+/** The time series of the nodes' metrics. A period without a fixed end is polled. While another period loads, the previous data stays. */
 export const curvesQuery = (
   project: string,
   cluster: string,

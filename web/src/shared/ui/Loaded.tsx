@@ -16,7 +16,10 @@ interface Props<T> {
   children: (data: T) => ReactNode;
 }
 
-/** The states that every list has before it has anything to show. What was loaded once stays, with a notice, while a newer try fails. */
+/**
+ * Renders `children` with the data of a query, and until then a skeleton or the error. If a refetch fails, the earlier data stays, with a
+ * notice.
+ */
 export function Loaded<T>({ query, things, skeleton, children }: Props<T>) {
   const { role, project } = useStanding();
   if (query.data !== undefined) {

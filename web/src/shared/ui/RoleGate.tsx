@@ -4,7 +4,7 @@ import { useConnection } from '~/api/connection';
 import type { Role } from '~/api/schema';
 import { useMay, useStanding } from '~/shared/lib/role';
 
-/** Only for those who may: what a role never allows is left out. */
+/** Renders `children` if the user has at least the role `needs`, and else `otherwise`. */
 export function RoleGate({
   needs,
   children,
@@ -19,11 +19,11 @@ export function RoleGate({
 
 const OFFLINE = 'Not connected';
 
-/** Why nothing can be sent now, or nothing. */
+/** Returns the reason to show for a disabled action while the server is unreachable, and otherwise `undefined`. */
 export const useOffline = (): string | undefined =>
   useConnection().link === 'offline' ? OFFLINE : undefined;
 
-/** Why the reader cannot act now, or nothing. `state` is what the thing itself forbids. */
+/** Returns why the user cannot act now, or `undefined`. `state` is the reason, if any, why the state of the object forbids the action. */
 export function useBlocked(needs: Role, state?: string | false): string | undefined {
   const may = useMay(needs);
   const { role } = useStanding();
@@ -34,9 +34,9 @@ export function useBlocked(needs: Role, state?: string | false): string | undefi
 }
 
 interface Props extends ButtonProps {
-  /** Without it everybody may who sees the button; it waits for the connection all the same. */
+  /** The lowest role that may use the button. Every role is blocked while the server is unreachable. */
   needs?: Role;
-  /** Why the state forbids it, with numbers. */
+  /** The reason why the state of the object forbids the action. It is shown in the tooltip. */
   blocked?: string | false;
   onClick?: () => void;
   children: ReactNode;
@@ -44,7 +44,7 @@ interface Props extends ButtonProps {
   'aria-label'?: string;
 }
 
-/** A button that stays where it is when it cannot be used, can be reached, and says why. */
+/** A button for an action. While the action is blocked, the button stays visible and focusable, and a tooltip gives the reason. */
 export function ActButton({
   needs = 'viewer',
   blocked,

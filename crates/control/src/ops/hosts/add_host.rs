@@ -106,6 +106,7 @@ impl Operation for AddHost {
             Effect::Install => check_and_install(cx, state).await,
             Effect::Join => join(cx, state).await,
             Effect::Etcd => install_etcd(cx, Some(&state.host)).await,
+            // The host has joined as drained, so that it got no nodes before it was ready.
             Effect::Open => {
                 hosts::change(app, &state.host, |host| {
                     host.drained = false;
@@ -285,6 +286,7 @@ async fn join(cx: &StepContext<App>, state: &State) -> Result<()> {
             })
             .await?;
     }
+    // The host has its row now, so the rules can include its address.
     update_firewalls(app).await?;
     remote.restart().await?;
     wait_until_ready(cx, &*remote, &state.host).await?;

@@ -34,7 +34,8 @@ pub struct Options {
     pub use_installed: bool,
     /// Names or IDs of clusters that may come back with less than was off-site, or not at all.
     pub allow_data_loss: Vec<String>,
-    /// Without it, the user is asked if a group that has no schedule would go far back.
+    /// With `None`, the members of a group come back together. But if that would leave out notable
+    /// data, and no running schedule backs the group up, the user has to choose.
     pub groups: Option<GroupChoice>,
 }
 

@@ -56,7 +56,9 @@ pub(crate) async fn forget(
         )
         .await?;
     }
-    // The nodes get a host before they get data again, and etcd must refuse the host's certificate.
+    // The nodes in `hostless` are on the first host only in their rows: each is placed on a host
+    // before it gets data again. The key is recorded as removed, so that etcd refuses the host's
+    // certificate.
     let record_removal = |stored: &mut leaders::StoredFailover| {
         stored.hostless_nodes.extend(hostless);
         stored.removed.retain(|_, until| *until > app.now());

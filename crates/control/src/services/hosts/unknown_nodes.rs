@@ -45,6 +45,7 @@ pub(crate) async fn list(app: &App, known: &[Node]) -> Result<Vec<(Node, HostedN
 /// Returns the nodes that the host has, or `None` if it has to be asked again.
 async fn list_hosted_nodes(app: &App, host: Option<&HostId>) -> Option<Vec<HostedNode>> {
     match timeout(REPLY_TIMEOUT, app.agent.on(host).call(&ListHostedNodes {})).await.ok()? {
+        // Asking again would fail in the same way, so the host counts as having no nodes.
         Err(e) if !e.is_transient() => Some(vec![]),
         nodes => nodes.ok(),
     }

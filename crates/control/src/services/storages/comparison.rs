@@ -183,7 +183,7 @@ pub(crate) struct Comparison<'a> {
     pub app: &'a App,
     pub row: &'a StorageRow,
     pub cluster: &'a Cluster,
-    /// Older WAL is about to be deleted.
+    /// The time from which WAL is still needed. Older WAL is about to be deleted.
     pub wal_needed_from: Option<Time>,
     /// When Mainstay's own database was last recovered.
     pub recovered_at: Option<Time>,
@@ -248,6 +248,8 @@ impl Comparison<'_> {
         }
         let lost: Vec<Entry> = differences.missing.iter().filter(|e| e.is_good).cloned().collect();
         self.set_damage(&mut tx, &after, &lost, Some(WHY_MISSING)).await?;
+        // No snapshot is left undecided. If a later comparison finds an older backup of this
+        // control plane without a record, it takes that backup for deleted, and does not adopt it.
         if !listed.is_empty() && differences.unrecorded.is_empty() && state.postponed.is_empty() {
             state.complete_at = Some(began_at);
         }
@@ -271,6 +273,7 @@ impl Comparison<'_> {
         self.save(&mut tx, &state).await?;
         damage::update_health(&mut tx, &self.row.id).await?;
         store::commit(tx).await?;
+        // A backup is `unchecked` if the storage failed while it was read. It may be intact.
         let unchecked = inspection.backups.iter().find(|backup| backup.unchecked);
         if let Some(why) = unchecked.and_then(|backup| backup.error.clone()) {
             return Err(Error::unavailable(ErrorCode::StorageUnreachable, why));
@@ -325,6 +328,8 @@ impl Comparison<'_> {
         let mut parts: Vec<DiscoveredWalPart> = vec![];
         if !differences.unrecorded.is_empty() {
             let mut snapshots = differences.unrecorded.clone();
+            // These snapshots hold the results of restore tests, which the verb adds to the
+            // backups.
             snapshots.extend(listed.iter().filter(|s| s.label.kind == TEST_RESULTS_KIND).cloned());
             let verb = DescribeSnapshots { repository: repository.clone(), snapshots };
             (backups, parts) = self.app.agent.call(&verb).await?;

@@ -42,6 +42,9 @@ pub async fn all(app: &App) -> Result<()> {
             .iter()
             .filter(|node| cluster.setup.plan_for_node(&node.id).is_some())
             .count();
+        // The cluster's notes and the doctor read this map. `None` means that the limits are in
+        // force on all nodes with a plan. If a node was skipped and none failed, that is unknown,
+        // and the cluster gets no entry.
         if problem.is_some() || (planned_count > 0 && nodes_with_plan.len() == planned_count) {
             problems.insert(cluster.id.clone(), problem);
         }

@@ -128,7 +128,8 @@ async fn loader_login(node: &Node) -> Result<LoginFile> {
     };
     let password = Secret::new(hex::encode(rand::random::<[u8; 16]>()));
     let account = format!("{MIGRATION_NAME}@localhost");
-    // The first grant keeps the second from applying to the server's accounts.
+    // The server applies only the most specific grant that matches a database. So the grant on
+    // `mysql.*` keeps the one on all databases from letting the dump read the server's accounts.
     let statements = [
         format!("CREATE USER {account} IDENTIFIED BY {}", literal(password.reveal())),
         format!("GRANT REFERENCES ON mysql.* TO {account}"),

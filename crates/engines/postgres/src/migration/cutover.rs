@@ -408,7 +408,8 @@ pub(super) struct CutoverMark {
 }
 
 impl CutoverMark {
-    /// Parses a mark. Without a cutover, it is only the number of written rows.
+    /// Parses the JSON of a cutover's mark. A migration that is not live has no cutover: its mark
+    /// comes from `stop_writes`, and is only the result of [`WRITTEN_ROWS`].
     pub(crate) fn read(text: &str) -> CutoverMark {
         serde_json::from_str(text).unwrap_or_else(|_| CutoverMark {
             written: text.into(),

@@ -98,9 +98,10 @@ pub(super) async fn load(node: &Node, path: &Path, progress: &Progress) -> Resul
         let (loaded, mut plan) = load_with_rights(node, path, false).await?;
         let sequence_notes = advance_sequences(node).await?;
         copy::analyze(node).await?;
-        let announced = as_notes(checks(node, &loaded, &plan));
+        let plan_notes = as_notes(checks(node, &loaded, &plan));
+        // The rights are read again, so that `differences` lists what the load has not applied.
         plan.cluster = Rights::from_cluster(node).await?;
-        Ok([announced, rights::differences(node, &plan), loaded.notes, sequence_notes].concat())
+        Ok([plan_notes, rights::differences(node, &plan), loaded.notes, sequence_notes].concat())
     };
     copy::with_progress(node, progress, "loading the dump", loading).await
 }

@@ -7,8 +7,8 @@ use mainstay_drivers::engine::Node;
 pub(crate) const READ_DATA_ROLE: &str = "mainstay_read_all_data";
 /// The predefined role that also reads the catalogues.
 pub(crate) const PG_READ_ALL_DATA: &str = "pg_read_all_data";
-/// A role without privileges. It marks the read-only users, as the plan that a probe has may be out
-/// of date.
+/// A role without privileges, whose members are the read-only users. The statements find those
+/// users by this role, because the list of users in the node's plan may be out of date.
 pub(crate) const READ_ONLY_MARKER_ROLE: &str = "mainstay_read_only_users";
 /// The role that may write large objects. PostgreSQL cannot deny a privilege to one role, so all
 /// but the read-only users get it through this one.

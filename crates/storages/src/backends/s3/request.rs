@@ -41,7 +41,8 @@ pub const COPY_SOURCE_HEADER: &str = "x-amz-copy-source";
 pub const MD5_HEADER: &str = "content-md5";
 /// The limit for responses other than objects.
 const DEFAULT_MAX_RESPONSE_BYTES: usize = 32 << 20;
-/// A transfer of more bytes than this counts as large.
+/// A transfer of more bytes than this counts as large. The client limits large transfers
+/// separately, so that small requests do not wait for them.
 pub const LARGE_TRANSFER_BYTES: usize = 1 << 20;
 /// The most characters of a server's message that are passed on.
 const MAX_MESSAGE_CHARS: usize = 300;

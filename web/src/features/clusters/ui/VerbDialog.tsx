@@ -43,7 +43,7 @@ const words: Record<
   },
 };
 
-/** An act without options, with what the server would do. */
+/** Confirms an action on a cluster that has no options, and shows the server's plan for it. */
 export function VerbDialog({
   project,
   cluster,
@@ -59,6 +59,8 @@ export function VerbDialog({
   const act = useVerb(project, cluster.name);
   const [key] = useState(newIdempotencyKey);
   const { title, action, says } = words[verb];
+  // `tag` is the ETag of the cluster that the plan was made for. The status 412 means that the cluster has changed, so the plan is
+  // reloaded.
   const confirm = () =>
     act.mutate(
       { verb, key, tag: data?.tag },

@@ -8,17 +8,18 @@ import classes from './Restores.module.css';
 interface Props {
   backups: readonly Backup[];
   chosen?: Backup;
-  /** Absent where no moment can be had: the choice is not drawn. */
+  /** The period that point-in-time recovery can restore. Without it, only backups are offered. */
   window?: Window;
-  /** A moment is wanted; without it a backup. */
+  /** The chosen point in time. It is absent if a backup is restored. */
   at?: number;
+  /** It is called without a backup when the user switches back from a point in time. */
   onBackup: (b?: Backup) => void;
   onMoment: (at: number) => void;
   storage?: string;
   setStorage: (storage?: string) => void;
 }
 
-/** A backup, or any moment of the window. */
+/** The first step of the restore dialog, in which the user chooses a backup or a point in time. */
 export function RestoreWhen({
   backups,
   chosen,

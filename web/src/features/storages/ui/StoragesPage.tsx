@@ -54,7 +54,8 @@ export function StoragesPage() {
   const navigate = useNavigate();
   const { administrator } = useStanding();
   const added = (storage: Storage) => {
-    // All clusters now use the storage, and only a kit opens their backups there.
+    // All clusters now use the storage, and only a kit opens their backups there, so the export of a kit is opened. The recovery kit
+    // (`kit`) is for administrators, and lists only the storages of the default project. In all other cases it is the project kit (`open`).
     if (storage.covered_clusters) {
       const search =
         administrator && project === 'default' ? { kit: true as const } : { open: true as const };

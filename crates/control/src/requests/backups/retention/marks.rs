@@ -1,4 +1,7 @@
-//! Announces the deletion of backups.
+//! Announces the deletion of backups, and stores the warnings of retention.
+//!
+//! To *announce* a deletion is to mark a backup or a copy as being deleted. Its data stays for
+//! [`GRACE_SECONDS`], during which the deletion can be cancelled.
 
 use crate::{
     App,
@@ -35,8 +38,9 @@ pub(crate) struct StorageProblems {
     pub unresponsive: BTreeSet<StorageId>,
 }
 
-/// Announces what the plan deletes. The transaction makes the plan again, so that a backup that was
-/// just pinned or is being restored stays.
+/// Announces what the retention plan deletes. The transaction makes the plan again, so that a
+/// backup that was just pinned or is being restored stays. `confirmed` means that a user has
+/// allowed more deletions than the limit.
 pub(crate) async fn announce_deletions(
     app: &App,
     cluster: &ClusterId,
@@ -59,6 +63,7 @@ pub(crate) async fn announce_deletions(
     };
     let (copies, copies_to_confirm) =
         copies::announce_copy_deletions(&mut tx, &catalogue, clock, confirmed).await?;
+    // A group backup is deleted as a whole, so the list can have backups of other clusters.
     let own_count = to_delete.iter().filter(|(b, _)| &b.cluster == cluster).count();
     for (mut backup, reason) in to_delete {
         let until = clock.now.plus_seconds(GRACE_SECONDS);
