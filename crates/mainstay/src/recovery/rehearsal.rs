@@ -177,7 +177,6 @@ fn link_builds(from: &Path, to: &Path) -> Result<()> {
     for file in files.flatten().filter(|file| file.path().is_file()) {
         let link = cache.dir().join(file.file_name());
         // A JSON file is not a package, but the entry that lists the packages of a build.
-        // linked.
         match file.path().extension().is_some_and(|extension| extension == "json") {
             true => std::fs::copy(file.path(), link).map(drop)?,
             false => std::os::unix::fs::symlink(std::path::absolute(file.path())?, link)?,
