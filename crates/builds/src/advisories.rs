@@ -60,7 +60,7 @@ impl Advisory {
         format!("{} ({}, fixed in {})", self.text, self.id, self.fixed)
     }
 
-    /// Returns the fault as a hole, unless no client can reach it.
+    /// Returns the fault as a vulnerability. `None` if no client of the cluster can reach it.
     pub fn vulnerability(&self) -> Option<Vulnerability> {
         let is_open = self.by_clients.unwrap_or(true);
         is_open.then(|| Vulnerability { id: self.id.clone(), text: self.text.clone() })

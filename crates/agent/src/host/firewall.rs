@@ -187,7 +187,9 @@ impl Agent {
         if firewall.allow_list.is_empty() && private_ports.is_empty() {
             return Ok(None);
         }
-        // While the extra endpoint is off, a port that is also a peer port stays open: an SSH
+        // The allow list also applies to the nodes' ports behind the extra endpoint, even while
+        // that endpoint is off. The exception is a port that is also a peer port, for which
+        // `extra_address` is `None`. That port stays open while the endpoint is off, as an SSH
         // tunnel to it is then the only way to a management page.
         let protects_extra_ports = firewall.has_extra_endpoint
             || plans.iter().any(|plan| {

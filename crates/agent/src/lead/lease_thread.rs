@@ -1,5 +1,8 @@
 //! Runs the thread that renews leases. The thread does nothing else, and has a higher priority than
 //! other work if the agent may raise it.
+//!
+//! The file also has the loop that keeps a minimum share of the processors for the whole agent, and
+//! the function that passes on the panic of a failover task.
 
 use mainstay_drivers::priority::{LEASE_NICE, MinimumShare};
 use tokio::{

@@ -97,6 +97,9 @@ impl FailoverMachine {
         matches!(observation.acknowledgers, Acknowledgers::Nobody { asked_at } if is_fresh(asked_at))
     }
 
+    /// Compares a new probe with the last one. The engine is configured again if it has waited for
+    /// no replica although it should, or if a foreign client has stopped acknowledging writes. In
+    /// both cases, the replicas may lack writes that were acknowledged meanwhile.
     pub(super) fn note_acknowledgers(&mut self, observation: &EngineObservation) {
         let waits = self.primary.waits_for.as_ref().is_some_and(|(nodes, _)| !nodes.is_empty());
         let has_foreigner_left = self.observation.acknowledgers == Acknowledgers::Foreign
@@ -106,10 +109,10 @@ impl FailoverMachine {
         }
     }
 
-    /// Handles a poll from `primary`'s agent on the replica's side. Returns whether to follow it,
-    /// and the ticket for the next grant. A *ticket* is a number that a grant must repeat, and that
-    /// rises with each poll that ends the grant. So a delayed grant from before that end is
-    /// refused.
+    /// Handles a poll from `primary`'s agent on the replica's side. Returns whether the poll is
+    /// current and may be applied, and the ticket for the next grant. A *ticket* is a number that a
+    /// grant must repeat, and that rises with each poll that ends the grant. So a delayed grant
+    /// from before that end is refused.
     pub fn admit_poll(&mut self, primary: &NodeId, grant: Option<u64>) -> (bool, u64) {
         // The agent's start is in the high bits, so its tickets exceed those from before a restart.
         let ticket = self.tickets.entry(primary.clone()).or_insert((self.started + 1) << 16);

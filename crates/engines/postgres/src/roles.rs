@@ -45,7 +45,8 @@ fn with_other_roles(node: &Node) -> String {
 /// the cluster's user.
 ///
 /// The first loop grants the option, and the second replaces the grantor. The grantor 10 is the
-/// superuser that `initdb` created, and `{users}` are the logins that Mainstay manages.
+/// superuser that `initdb` created, and `{users}` are the logins that Mainstay manages. A login
+/// with the suffix `_alt` is a user's second one, for the rotation of its password.
 const GRANT_ADMIN_OPTION: &str = "
 DECLARE found record; BEGIN
     FOR found IN {others}

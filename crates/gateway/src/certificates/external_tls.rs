@@ -1,4 +1,4 @@
-//! TLS to a server outside the installation, with the certificates that its operator provided.
+//! TLS to an etcd that the user runs, with the certificates that the user has provided.
 
 use super::identity::provider;
 use crate::system::sockets::set_tcp_options;
@@ -38,6 +38,7 @@ impl ExternalTls {
                     .map_err(|e| format!("the certificate and its key cannot be used: {e}"))?
             }
         };
+        // etcd is called with gRPC, which needs HTTP/2.
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(ExternalTls(Arc::new(config).into()))
     }

@@ -111,6 +111,7 @@ impl Network {
         }
         let _changing = self.changing.lock().await;
         if **self.table.borrow() != table {
+            // A draining gateway was replaced, and the file belongs to its successor.
             if !self.listening.is_draining() {
                 let file = self.options()?.file.clone();
                 let bytes = serde_json::to_vec(&table).map_err(Error::internal)?;

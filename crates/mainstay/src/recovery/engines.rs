@@ -62,7 +62,8 @@ pub(crate) async fn refuse_missing_engine(
         "{}. For unpacked packages, use --engine-dir or MAINSTAY_ENGINE_DIRS",
         missing.join("; ")
     );
-    // An engine that only another version of Mainstay knows is refused with its name, later.
+    // `missing` is empty if only another version of Mainstay knows the required engine. Such an
+    // engine is refused later, with its name.
     if missing.is_empty() {
         Ok(())
     } else {

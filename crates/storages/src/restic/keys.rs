@@ -77,7 +77,8 @@ pub fn add_missing(repo: &Repo, keys: &RepositoryKeys, other_keys: OtherKeys) ->
             None => repo.retry_without_reserve(|| add_and_verify(repo, secret))?,
         });
     }
-    // The key is needed more than its lock, which the next prune sets too.
+    // A new key file gets an object lock. A failure is only logged, as the key works without the
+    // lock, and the next prune sets the lock too.
     if wanted.iter().any(|id| !existing.values().any(|known| known == id))
         && let Err(e) = object_lock::lock_keys(repo)
     {

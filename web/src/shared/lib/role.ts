@@ -3,13 +3,15 @@ import type { Role } from '~/api/schema';
 
 const ladder: readonly Role[] = ['viewer', 'operator', 'admin', 'owner'];
 
+/** Whether `role` is at least as high as `needed`. */
 export function covers(role: Role, needed: Role): boolean {
   return ladder.indexOf(role) >= ladder.indexOf(needed);
 }
 
+/** The rights of the signed-in user in the current project. `Shell` provides them. */
 export interface Standing {
-  /** In the project that is looked at; an administrator of the installation may all. */
   role: Role;
+  /** An administrator of the installation may do everything, whatever `role` is. */
   administrator: boolean;
   project: string;
 }
@@ -22,7 +24,7 @@ export const StandingContext = createContext<Standing>({
 
 export const useStanding = () => useContext(StandingContext);
 
-/** Whether the reader may; the server decides all the same. */
+/** Whether the user may do what requires the role `needed`. This only adapts the page; the server checks each request itself. */
 export function useMay(needed: Role): boolean {
   const { role, administrator } = useStanding();
   return administrator || covers(role, needed);

@@ -327,8 +327,8 @@ async fn find_port(
 ) -> Result<()> {
     let ip: IpAddr =
         address.host.parse().map_err(|_| Error::internal("an address is not readable"))?;
-    // Every host listens on the addresses of nodes and endpoints, and on its own in place of the
-    // first host's.
+    // Every host listens for every node and endpoint. For an endpoint that other machines can
+    // reach, a host uses its own IP address instead of the first host's, which `listen_on` returns.
     let hosts = app.agent.reachable_hosts();
     loop {
         let preferred_port = address.port;

@@ -263,6 +263,7 @@ pub async fn plan_create(
         ));
     }
     if protection::requires_tls(app, new.require_tls) {
+        // The cluster has no ID yet. Any ID will do, as only the gateways' certificates matter.
         gateways::require_tls_support(app, &ClusterId::new()).await?;
     }
     window(app, &entry.name, new).await?;

@@ -325,6 +325,7 @@ pub(crate) async fn source_with_plan(app: &App, source: &Cluster, plan: &str) ->
     sized.setup.reasons.clear();
     for RecommendedSetting { name, value, reason, .. } in new {
         let depends_on_size = !old.iter().any(|other| other.name == name && other.value == value);
+        // A setting has a reason if Mainstay chose its value, and not a user.
         if depends_on_size || source.setup.reasons.contains_key(&name) {
             sized.settings.insert(name.clone(), value);
             sized.setup.reasons.insert(name, reason);

@@ -192,6 +192,8 @@ pub async fn change_provider(
         }
     }
     let saved = save(app, account, &secret).await?;
+    // Forget the last updates of this provider's firewalls, which may have failed with the old
+    // credentials. The next update then calls the provider again.
     app.firewalls.lock().await.retain(|(provider, _), _| *provider != saved.id);
     view(app, saved).await
 }

@@ -1,9 +1,10 @@
 //! The keys of Mainstay's own backups, and whether an administrator has saved the control-plane
 //! key.
 //!
-//! These keys are not stored with the keys of clusters. A recovery adds those to any repository
-//! that has the cluster's ID, and the owner of a project could offer it a repository whose master
-//! key is known.
+//! These keys are not stored with the keys of clusters. The recovery of a cluster adds the keys
+//! that are stored for its ID to the repository that the user provides. The owner of a project
+//! could provide a prepared repository with the ID of these backups, and so have their key added to
+//! a repository whose master key that owner knows.
 //!
 //! Two keys open these backups: an internal one that Mainstay uses, and the *control-plane key*,
 //! which an administrator saves in a file (the *kit*) for disaster recovery.

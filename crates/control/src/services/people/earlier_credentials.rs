@@ -13,7 +13,8 @@ use mainstay_store::{
 
 const INFERRED_FLAG_KEY: &str = "credential_creators_inferred";
 
-/// Stores the creators, and ends what they have already lost the rights for.
+/// Stores the creators. It also revokes the tokens and links for which their creator no longer has
+/// the rights, because that user was deleted or disabled, or is not an administrator.
 pub async fn infer_once(tx: &mut Tx, now: Time) -> Result<()> {
     if store::kv::get(tx, INFERRED_FLAG_KEY).await?.is_some() {
         return Ok(());

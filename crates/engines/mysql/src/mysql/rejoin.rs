@@ -1,5 +1,5 @@
-//! Rejoins a former primary as a replica, under the same condition as for MariaDB. Its full GTID
-//! set is compared again after it starts.
+//! Rejoins a former primary as a replica if its binary log ends exactly where the new primary took
+//! over, as `crate::rejoin` does for MariaDB. Its full GTID set is compared again after it starts.
 
 use super::{MySql, gtid, role};
 use crate::{

@@ -1,7 +1,8 @@
 //! Ends a backup and produces its last entries: the backup label, the manifest, the control file
 //! and the WAL.
 //!
-//! These entries form the tree `late/`, which a restore copies over `data/`.
+//! These entries form the tree `late/`, which a restore copies over `data/`. The checksums of the
+//! pieces of large files follow in `pieces/`, which is not restored.
 
 use super::{
     BackupStart, MANIFEST, damage,
@@ -59,7 +60,7 @@ pub(super) struct ScanResult {
     pub damaged: Vec<DamagedPage>,
 }
 
-/// The entries below `late` in path order, and what is known about the end of the backup.
+/// The last entries in path order, and what is known about the end of the backup.
 #[derive(Default)]
 pub(super) struct BackupTrailer {
     items: VecDeque<(PathBuf, TrailerItem)>,

@@ -134,6 +134,7 @@ pub(crate) fn service(node: &Node) -> ServiceSpec {
     let plan = &node.plan;
     let known_parameters = parameters();
     let access = access_file(node);
+    // An instance that is not served is isolated: it has no TCP port, and loads a backup's files.
     let served = node.exposure == Exposure::Served;
     let mut flags: BTreeMap<&str, String> = BTreeMap::from([
         ("dir", arg(&node.paths.data)),

@@ -5,7 +5,7 @@ import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { usePasswordLink } from '../queries';
 import { LinkOnce } from './LinkOnce';
 
-/** For who forgot the password: a link that sets a new one, shown once. */
+/** Creates a link with which a member who forgot the password sets a new one. The link is shown only once. */
 export function PasswordLinkDialog({
   member,
   onClose,

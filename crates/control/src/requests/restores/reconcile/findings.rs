@@ -1,4 +1,5 @@
-//! The findings of reconciling a restored database, and access to the storages during that.
+//! The findings of comparing Mainstay's own restored database with the storages, and access to the
+//! storages during that. "In the meantime" means after the backup of that database was made.
 
 use crate::services::storages::{self, repositories};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -32,7 +33,7 @@ pub struct ReconcileReport {
     pub found_backups: u64,
     /// Parts of WAL archives that were stored in the meantime.
     pub log_parts: u64,
-    /// Storages that could not be searched, and why.
+    /// Storages that could not be searched, and why: `gaps.unread` as lines for the user.
     pub unseen: Vec<String>,
     /// Schedules that still use a folder of the old machine, with that folder.
     pub to_old_folders: Vec<String>,

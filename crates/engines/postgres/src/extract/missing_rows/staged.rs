@@ -166,7 +166,8 @@ impl StagedTable {
             self.name,
             self.live.quoted_name()
         );
-        // Counting takes no numbers from sequences. A required column gets an error of its own.
+        // Columns that the backup lacks must not use up numbers of a live sequence here, as the
+        // rows may only be counted. Nor must they fail as NULL: `column_problems` reports those.
         for column in self.added_columns().filter(|c| c.is_numbered || c.is_required) {
             let alter = format!("ALTER {}", ident(&column.name));
             create +=

@@ -144,10 +144,10 @@ impl Plan {
 
     fn relevant_roles(&self) -> Names {
         let mut names = self.named_roles();
-        let reads_all = [PG_READ_ALL_DATA, READ_DATA_ROLE, "pg_write_all_data"];
+        let all_data_roles = [PG_READ_ALL_DATA, READ_DATA_ROLE, "pg_write_all_data"];
         let members = self.source.memberships.iter().filter(|m| {
             let is_named_user = self.becomes_user(&m.role) && names.contains(m.role.as_str());
-            is_named_user && !is_of_provider(&m.role) || reads_all.contains(&m.role.as_str())
+            is_named_user && !is_of_provider(&m.role) || all_data_roles.contains(&m.role.as_str())
         });
         let members: Vec<&str> = members.map(|m| m.member.as_str()).collect();
         names.extend(members);
@@ -334,8 +334,9 @@ impl Plan {
     /// Returns the objects with the owner and grants that they should have in the cluster.
     fn map_objects(&self, objects: &Objects) -> Objects {
         let owner = if objects.kind == DATABASE { self.user() } else { self.owner(&objects.owner) };
-        // What a cluster of Mainstay has revoked from its readers stays revoked. Elsewhere, the
-        // same grant means nothing, and must not become a mark.
+        // In a cluster of Mainstay, a grant to `pg_read_all_data` is a *mark*: the object must not
+        // be granted to `READ_DATA_ROLE` again. If the source is such a cluster, what was revoked
+        // there keeps its mark. In any other source that grant means nothing, and is not copied.
         let is_revoked = self.source.roles.contains_key(READ_DATA_ROLE)
             && !objects.in_extension
             && objects.is_revoked_from_readers();
