@@ -56,7 +56,7 @@ pub enum Download {}
 pub enum ConsoleSocket {}
 
 impl<R, O> Request<R, O> {
-    /// `options` are the names of those in the route's row of the table.
+    /// `options` are the option words in the route's row of `routes/table.rs`, such as `lossy`.
     pub(crate) fn new(method: Method, path: String, options: &[&str]) -> Self {
         Request {
             raw: RawRequest {

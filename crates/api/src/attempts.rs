@@ -40,8 +40,9 @@ pub(crate) async fn limit_anonymous<T>(
     result
 }
 
-/// Seconds until the next attempt is allowed. Attempts from other addresses do not lock out a user
-/// at an address that the user has signed in from before.
+/// Counts an attempt for the address in `tries`, and then for the user name in `tries_for`. Returns
+/// the seconds to wait if a limit is exceeded. Attempts from other addresses do not lock out a user
+/// at a `known` address, from which the user has signed in before.
 fn seconds_to_wait(
     tries: &Rate<IpAddr>,
     tries_for: &Rate<String>,

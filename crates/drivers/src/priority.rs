@@ -47,7 +47,8 @@ impl MinimumShare {
 }
 
 impl Drop for MinimumShare {
-    /// The session may be that of a terminal.
+    /// Resets the priority, because the session may be that of a terminal, which outlives this
+    /// process.
     fn drop(&mut self) {
         self.set(0);
     }

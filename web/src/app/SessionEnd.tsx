@@ -8,7 +8,10 @@ import { Sentence } from '~/shared/ui/Sentence';
 
 const WARN_MS = 120_000;
 
-/** A session ends some days after it began, however much it is used: two minutes before, the page says so. */
+/**
+ * Warns two minutes before the session ends, as using a session does not extend it. Its button sets `signedOut`, which makes `SignInAgain`
+ * ask for a new sign-in while the page stays open.
+ */
 export function SessionEnd() {
   const { data: me } = useQuery(meQuery);
   const end = parse(me?.session?.expires_at);

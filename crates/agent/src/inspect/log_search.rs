@@ -97,7 +97,8 @@ impl<'a> Search<'a> {
     ) -> io::Result<()> {
         let unknown = LogLine::Begins { at: None, severity: Default::default(), is_slow: false };
         let parsed = match self.format.map_or(unknown, |format| format.parse_line(line)) {
-            // A value with several lines may have one that looks like the start of an entry.
+            // In a slow log, only a slow query begins an entry. Any other line that looks like the
+            // start of an entry is part of a value with several lines.
             LogLine::Begins { is_slow: false, .. } if self.is_slow_log && self.format.is_some() => {
                 LogLine::Continues(None)
             }

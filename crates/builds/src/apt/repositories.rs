@@ -170,6 +170,8 @@ impl ConfigFile {
         }
         for mut changed in changes.repositories {
             changed.entry("enabled").or_insert(true.into());
+            // A URL that the administrator has chosen must not be passed over for this machine's
+            // APT source.
             if changed.contains_key("url") {
                 changed.entry("host_mirror").or_insert(Value::Null);
             }

@@ -3,6 +3,9 @@
 //!
 //! Each node applies these changes itself, without binary logging, so that replicas get no errant
 //! transactions.
+//!
+//! The agent's regular maintenance of a running server is here too. It refills a replica's `MEMORY`
+//! tables, lets Galera refuse unreplicated tables, and records the disabled events.
 
 use crate::{
     MariaDb,
@@ -167,6 +170,7 @@ async fn set_up_monitoring(node: &Node, session: &mut Session) -> Result<()> {
     if session.scalar(ACTION, "SELECT @@performance_schema").await? == "1" {
         let has_just_started = session.scalar(ACTION, JUST_STARTED).await? == "1";
         session.run_all(ACTION, &EXCLUDE_MAINSTAY.map(String::from)).await?;
+        // The statistics so far are those of Mainstay's own statements, so they are cleared.
         if has_just_started {
             session
                 .run(ACTION, "TRUNCATE performance_schema.events_statements_summary_by_digest")

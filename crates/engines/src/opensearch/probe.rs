@@ -34,7 +34,8 @@ async fn observe(node: &Node, now: Time) -> Result<NodeObservation> {
     };
     let api = admin_api(node)?.with_timeout(CALL_TIMEOUT);
     // Mainstay's admin certificate is accepted even before the security plugin has loaded the
-    // accounts.
+    // accounts, so the calls below cannot show that. An isolated instance is ready only once that
+    // plugin is healthy.
     if node.exposure == Exposure::Isolated
         && !api.fetch(Method::GET, "/_plugins/_security/health", None).await?.status.is_success()
     {

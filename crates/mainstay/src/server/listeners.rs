@@ -1,4 +1,6 @@
 //! Binds and checks the addresses on which `mainstay up` listens.
+//!
+//! An address is *missing* while it is on no interface, such as that of a VPN just after a boot.
 
 use super::{config::Config, data_disk, late_address, network};
 use mainstay_model::{Error, ErrorCode, Result, fleet};

@@ -1,5 +1,6 @@
 //! Mainstay's processes: `up` (control plane and agent in one), `agent run` on other hosts,
-//! `gateway`, and `down`, which stops them.
+//! `gateway`, and `down`, which stops them. This file has their handling of signals and their
+//! logging.
 
 pub mod acme;
 mod app;

@@ -244,6 +244,8 @@ fn start_tasks(
         tasks::start_replaced(app, shutdown);
         return Ok(None);
     }
+    // The task `rehearsals` is started here, and `tasks::start` refuses names that it does not
+    // know. So the name is taken out of the disabled tasks.
     let runs_rehearsals = !config.tasks.disabled.remove("rehearsals");
     tasks::start(app, config.tasks.clone(), shutdown)?;
     let start = config.rehearsals.filter(|_| runs_rehearsals);
@@ -323,7 +325,7 @@ fn record_address(data_dir: &Path, url: &str, authority: Option<&Path>) -> Resul
     data_dir::write_secret(&data_dir.join("server.json"), text.to_string().as_bytes())
 }
 
-/// The packages wait for this text in the log.
+/// The packages' script `packaging/started.sh` waits for this text in the log.
 const RUNNING_LINE: &str = "Mainstay is running at";
 
 fn announce(ready: ReadyBanner<'_>) {

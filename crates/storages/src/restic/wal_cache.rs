@@ -16,7 +16,8 @@ pub struct WalCache {
     pub last: Option<Arc<LastPart>>,
     /// Whether damage was found, so that the next part must reuse nothing.
     pub is_invalid: bool,
-    /// The newest snapshots; `None` if they are unknown.
+    /// The backup ID and the ID of each of the newest snapshots, by which a repeated upload finds
+    /// that its part is already stored. `None` if they are unknown.
     pub published: Option<VecDeque<(BackupId, Id)>>,
     /// The index files written since the last merge, so that the merge need not read them.
     pub index_files: HashMap<Id, IndexFile>,

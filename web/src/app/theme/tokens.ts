@@ -23,7 +23,10 @@ export const colours = {
   'series-4': ['#a3338c', '#d964b8'],
 } as const satisfies Record<string, readonly [string, string]>;
 
-/** A tone's ink on its soft fill. `bad` is solid; `badText` is how it looks inside a text. */
+/**
+ * The colours of each status: `ink` is for text, and `soft` for its background. `bad` has a solid background, and `bad-text` is its variant
+ * for use inside a text.
+ */
 export const tones = {
   good: { ink: ['#0b7a67', '#4fd1b5'], soft: ['#e0f4ef', '#0e2b27'] },
   busy: { ink: ['#1f5fbf', '#6fa8ff'], soft: ['#e8f0fc', '#17273f'] },

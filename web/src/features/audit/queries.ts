@@ -14,6 +14,7 @@ export interface AuditFilters {
   until?: string;
 }
 
+/** The pages of the project's audit log, or with `isWhole` those of the whole installation. */
 export const auditQuery = (project: string, filters: AuditFilters, isWhole: boolean) =>
   infiniteQueryOptions({
     queryKey: keys.list(project, NOUN, { ...filters, isWhole }),
@@ -36,7 +37,10 @@ export const auditQuery = (project: string, filters: AuditFilters, isWhole: bool
     retry: false,
   });
 
-/** The browser fetches it by itself, with the filters that are chosen. Without a project, an administrator gets all entries. */
+/**
+ * Returns the URL from which the browser downloads the entries that match the filters. Without a project, an administrator gets all
+ * entries.
+ */
 export function exportAddress(
   project: string | undefined,
   filters: AuditFilters,
@@ -48,7 +52,7 @@ export function exportAddress(
   return `/api/v1/audit/export?${new URLSearchParams(given).toString()}`;
 }
 
-/** Each entry holds the sum of the one before: a change made outside shows. */
+/** Verifies the audit log. Each entry holds the hash of the previous one, so a change that was made outside Mainstay is detected. */
 export function useVerifyAudit(project: string) {
   return useMutation({
     mutationFn: () =>

@@ -89,7 +89,8 @@ async fn plan_move(
     }
     let named = Vec::from_iter(to.map(String::from));
     let mut all = Placement { hosts: vec![], names: vec![], warnings: vec![] };
-    // The nodes of each shard are kept apart by themselves.
+    // `choose` places nodes for the shard of the one node that it is told about. So in a sharded
+    // cluster, each node is placed by a call of its own.
     for batch in nodes.chunks(if cluster.is_sharded() { 1 } else { nodes.len().max(1) }) {
         let placed =
             placement::choose(app, cluster, batch.len(), &named, Some(find(topology, &batch[0])?))

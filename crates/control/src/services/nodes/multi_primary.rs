@@ -1,4 +1,5 @@
-//! Multi-primary clusters: the node that clients are sent to, and its successor.
+//! Multi-primary clusters: chooses the node that clients are sent to, and checks whether a node may
+//! be removed or moved.
 
 use crate::{
     App,

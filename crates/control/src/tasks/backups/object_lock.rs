@@ -55,7 +55,8 @@ pub async fn lock_all(app: &App) -> Result<()> {
         }
     }
     lock_wal_archives(app, &lockable).await?;
-    // Earlier releases did not note the ends of their locks.
+    // `recovery_locks` locks Mainstay's own backup at least until the latest end that was noted.
+    // Earlier releases noted no ends, so those of all existing locks are noted here.
     for storage in &lockable {
         let locks = locks_in(&mut *app.store.read().await?, storage).await?;
         let set = locks.iter().filter(|lock| lock.error.is_none());

@@ -68,7 +68,8 @@ impl ModeSwitch {
         Ok(ModeSwitch { vendor, memory_tables, is_renamed: false, is_strict: true })
     }
 
-    /// Copies `input` to `output` with the added statements. The result can go on with more SQL.
+    /// Copies `input` to `output` with the added statements. Returns the switch with what it has
+    /// learned, for the next part of the same replay.
     pub async fn run(
         mut self,
         input: PipeReader,

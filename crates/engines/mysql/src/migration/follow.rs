@@ -43,6 +43,8 @@ impl LiveMigration for MariaDb {
         }
         let (notes, position) = copy::copy(node, source, WITH_POSITION, progress).await?;
         let position = position.ok_or_else(no_position_error)?;
+        // This table in the cluster records how far the source's log has been applied. `Follower`
+        // continues from that position in each later call.
         let table = format!(
             "CREATE TABLE {MIGRATION_NAME}.place (id int PRIMARY KEY, file varchar(512), at bigint) ENGINE = InnoDB"
         );

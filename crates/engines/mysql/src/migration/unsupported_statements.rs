@@ -59,11 +59,12 @@ fn is_skipped_by_binlog_tool(text: &str, database: &str) -> bool {
         !plain[..at].ends_with(is_name_part)
             && plain[at + name.len()..].trim_start().starts_with('.')
     };
-    // Clients put comments before statements.
+    // Every word is tested, because clients may put a comment before the first keyword.
     let is_ddl = statement
         .split(|c| !is_name_part(c))
         .any(|word| DDL_KEYWORDS.iter().any(|known| known.eq_ignore_ascii_case(word)));
-    // An account's host may begin like the database, and its statement may have a password.
+    // Statements about accounts are excluded. A host such as `shop.example.com` looks like a table
+    // of the database `shop`, and the error would then quote a statement with a password.
     is_ddl
         && !is_server_statement(&statement.to_uppercase())
         && plain.match_indices(&name).any(|(at, _)| qualifies(at))

@@ -34,6 +34,8 @@ pub(crate) async fn observe_replication(
     // A member of a multi-primary group never counts as a replica.
     let replica_status = if node.plan.peers.is_none() { replica_status } else { None };
     let replica_hosts = session.try_rows("SHOW REPLICAS").await?;
+    // This is false for an isolated instance, which only the agent can reach and which never
+    // replicates.
     let is_served = node.exposure == Exposure::Served;
     // The role file says replica, but replication has not started: the node's GTID set was not
     // compared yet, or has diverged.

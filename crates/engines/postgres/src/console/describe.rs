@@ -111,7 +111,8 @@ pub(super) fn format_notice(fields: ErrorFields<'_>) -> String {
     )
 }
 
-/// Finds the line and column of a `position`, which counts the statement's characters from 1.
+/// Finds the line and column of a `position`, which counts the statement's characters from 1. A
+/// long line is cut to an excerpt around the position, and the column counts within that excerpt.
 pub(super) fn locate(statement: &str, position: usize) -> Option<ErrorPosition> {
     let mut before = position.checked_sub(1)?;
     for (index, line) in statement.split('\n').enumerate() {

@@ -46,6 +46,7 @@ fn temporary_server(node: &Node) -> (Node, InstanceId) {
         data: dir.join("data"),
         run: dir.clone(),
         log: dir,
+        // The name is short, because the path of a Unix socket can have only 107 bytes.
         sockets: sockets.unwrap_or_else(|_| node.paths.sockets.clone()).join("m"),
     };
     let mut server = Node { paths, exposure: Exposure::Isolated, ..node.clone() };

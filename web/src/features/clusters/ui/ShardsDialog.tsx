@@ -14,7 +14,10 @@ import { Unknown } from '~/shared/ui/Time';
 import { shardsAction } from '../model';
 import { shardsPlanQuery, useSetShards } from '../queries';
 
-/** Changes the number of shards. A conversion wants the cluster's name, because clients without cluster support stop working. */
+/**
+ * Changes the number of shards. To convert a cluster without shards, the user must type its name, because clients without cluster support
+ * stop working.
+ */
 export function ShardsDialog({
   project,
   cluster: c,

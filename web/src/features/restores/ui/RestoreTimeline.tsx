@@ -21,7 +21,7 @@ const steps: Record<string, -1 | 1> = {
   PageDown: 1,
 };
 
-/** The backups on a line that ends now. Arrows walk over those that can be restored; the list beside it does the same. */
+/** Shows the backups on a timeline that ends now. A click or the arrow keys choose among those that can be restored. */
 export function RestoreTimeline({ backups, chosen, onChoose }: Props) {
   const clock = useClock();
   const now = serverNow();

@@ -1,4 +1,5 @@
-//! Makes sure that a migration's calls reach the database that they mean.
+//! Keeps track of a migration's target: the primary that gets the data, and the database in the
+//! cluster's URL.
 
 use super::state::State;
 use crate::App;
@@ -22,8 +23,9 @@ pub(super) async fn require_same_primary(app: &App, state: &State) -> Result<()>
     Err(Error::conflict(ErrorCode::FailedOver, message))
 }
 
-/// Makes a database that has kept its name the one in the cluster's URL, unless it is a further
-/// one. An application would otherwise find an empty database there, and offer its installer.
+/// If the data went into a database with the name of the source's, puts that database into the
+/// cluster's URL. An application would otherwise find an empty database at the URL. The URL does
+/// not change if the user has chosen the database (`options.database`).
 pub(super) async fn put_database_in_url(app: &App, tx: &mut Tx, state: &mut State) -> Result<()> {
     if state.database.is_none() || state.options.database.is_some() {
         return Ok(());
@@ -31,6 +33,7 @@ pub(super) async fn put_database_in_url(app: &App, tx: &mut Tx, state: &mut Stat
     let mut accounts = store::accounts::get(tx, app.store.sealer(), &state.cluster).await?;
     accounts.user.database.clone_from(&state.database);
     store::accounts::put(tx, app.store.sealer(), &state.cluster, &accounts).await?;
+    // `None` stands for the database in the cluster's URL.
     state.database = None;
     Ok(())
 }

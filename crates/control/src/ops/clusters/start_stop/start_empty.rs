@@ -1,7 +1,8 @@
 //! Gives a cluster whose data is lost a new, empty database. It keeps its endpoints, logins,
 //! settings and backups.
 //!
-//! Nothing is deleted: a node that has data is started with it.
+//! The operation is refused if a node may still have data. What remains of lost data is not deleted
+//! at once, but kept aside for some days.
 
 use crate::{
     App,

@@ -50,6 +50,8 @@ pub async fn due_move(app: &App) -> Result<Option<(Move, Host)>> {
         Phase::Preparing if app.store.kind() == StoreKind::Sqlite => {
             move_to_cluster(app, &record).await?
         }
+        // `home` is the host that had the file. The move waits until it is the first host again,
+        // which is the only host without a `member`.
         Phase::Leaving => match app.host(&record.home).await.optional()? {
             Some(home) => home.member.is_none().then_some(Move::ToFile { is_home: true }),
             None => Some(Move::ToFile { is_home: false }),
@@ -120,7 +122,8 @@ pub async fn copy_to_file<'a>(
         prepare::record_lost_storage_root(target).await?;
         prepare::retire_lost_storages(target, local, app.now()).await?;
     }
-    // The cluster outlives the move for a while, and no standby may lead in it then.
+    // The system cluster outlives the move for a while, and no other host may take over with the
+    // database in it. So in that old database, only the first host stays a standby.
     for host in store::hosts::all(&mut copied.lock).await? {
         let standby = host.member.is_none();
         store::hosts::put(&mut copied.lock, &Host { standby, ..host }).await?;
@@ -141,7 +144,7 @@ async fn copy<'a>(
     Ok((Copied { original: &app.store, lock }, record))
 }
 
-/// Copies a node of the system cluster that cannot be written to a file, for a rescue.
+/// Copies the database from a read-only node of the system cluster to a file, for a rescue.
 pub async fn copy_node_to_file(node: &Store, target: &Store) -> Result<()> {
     journal::transfer(node, target).await
 }
