@@ -100,6 +100,8 @@ impl Agent {
             provenance: Some(Box::new(verb.provenance.clone())),
             ..BackupMetadata::default()
         };
+        // A recovery reads this ID to find the row of the backup's storage in the restored
+        // database.
         metadata.names.insert("storage".into(), verb.repository.storage.id.to_string());
         Ok(ControlPlaneSource {
             files: files.into_iter(),

@@ -1,5 +1,6 @@
 //! The background loops of failover: poll etcd, keep this host's etcd member running, and run a
-//! state machine for each node.
+//! state machine for each node. The loops that free space on a full disk and answer the health
+//! checks of load balancers start here too.
 //!
 //! A cluster's leader key is its record in etcd, which names the primary. Its epoch grows with each
 //! change of the primary. A gate is a rule in the gateway, the proxy in front of the nodes: it lets
@@ -192,8 +193,8 @@ impl Agent {
         let timing = self.failover_timing();
         let mut machine = FailoverMachine::new(node.clone(), durable, timing, boot_time());
         let record = self.registry.get(node);
-        // An engine with grants, such as MySQL, discards at a restart what a replica has received
-        // and not applied.
+        // An engine whose replicas acknowledge writes only with a permission (a grant), such as
+        // MySQL, discards at a restart what a replica has received and not applied.
         machine.loses_received =
             record.is_ok_and(|record| self.ack_grants(&record.plan.engine).is_some());
         machine

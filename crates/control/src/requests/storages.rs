@@ -356,7 +356,8 @@ pub async fn check(app: &App, row: &StorageRow) -> Result<StorageReport> {
         .is_ok_and(|report| !report.rows.iter().any(|r| r.name == "reach" && r.failed()));
     let deleted =
         if is_reached { deleted::check(app, row).await? } else { deleted::last_failed_check(row) };
-    // An alarm comes first: alerts show the first row that failed.
+    // `deleted` is the row about files of backups that were deleted from a versioned bucket. If it
+    // has failed, it comes first, because alerts show the first row that failed.
     let (alarm, passed): (Vec<Check>, Vec<Check>) = deleted.into_iter().partition(Check::failed);
     let checked = checked.map(|report| StorageReport {
         rows: [alarm, report.rows, passed, undeletable_row.into_iter().chain(damaged).collect()]

@@ -62,7 +62,9 @@ impl FailoverMachine {
     }
 
     /// Seals this node for the election of `epoch`, which cuts it off from `primary`. Returns
-    /// whether it is sealed and may answer.
+    /// whether it is sealed and may answer. It refuses if the election is outdated. Unless it is
+    /// `primary` itself, it also refuses while its promise lasts, or while it still has the primary
+    /// role (`durable.led`).
     pub fn seal(&mut self, epoch: u64, primary: &NodeId, now: u64) -> bool {
         let is_over = self.key().is_some_and(|key| {
             key.epoch > epoch || key.epoch == epoch && key.phase != LeaderPhase::Electing
@@ -135,8 +137,9 @@ impl FailoverMachine {
         }
     }
 
-    /// Whether this node may begin an election. A candidate may if the key is stale or vacant and
-    /// its promise has ended. The old primary may only if the key is stale and has no leader.
+    /// Whether this node may begin an election. A candidate may if the key is stale (unchanged for
+    /// longer than a lease) or vacant (given up by the primary), and its promise has ended. The old
+    /// primary may only if the key is stale and has no leader.
     fn may_claim(&self, key: &LeaderRecord, now: u64) -> bool {
         let is_stale = now
             >= (self.seen_at.max(self.resumed_at.unwrap_or(0)) + self.timing.stale)

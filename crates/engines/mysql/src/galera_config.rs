@@ -58,8 +58,8 @@ pub(super) fn lines(node: &Node, peers: &[ClusterPeer]) -> Vec<ConfigLine> {
     );
     vec![
         ("wsrep_on", "ON".into()),
-        // The server treats Galera like a binary log. With row-based logging, owners may create
-        // triggers.
+        // With Galera, as with a binary log, only administrators could otherwise create triggers
+        // and functions. Row-based logging makes that restriction unnecessary.
         ("log_bin_trust_function_creators", "ON".into()),
         // `galera::prepare_start` has checked that the library exists.
         ("wsrep_provider", provider_library(node).map(|file| arg(&file)).unwrap_or_default()),

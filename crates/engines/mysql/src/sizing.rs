@@ -36,8 +36,9 @@ pub(super) struct RedoLog {
 pub(super) const MARIADB: RedoLog =
     RedoLog { name: "innodb_log_file_size", reason: "for backups while many changes are written" };
 
-/// Returns the memory for the buffer pool and the disk space for the redo log. A size that
-/// `settings` lacks is taken from the defaults in `parameters`.
+/// Returns the memory for the buffer pool and the disk space for the redo log. If `settings` lacks
+/// one of these, it is taken from the defaults in `parameters`. Each of [`CACHES`] is added only if
+/// it is set.
 pub(super) fn resource_needs(
     log: &RedoLog,
     parameters: &[Parameter],

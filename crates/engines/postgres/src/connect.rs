@@ -172,9 +172,9 @@ async fn open_in(
     }
 }
 
-/// Connects read-only as the cluster's user to the cluster's database. A served node is reached
-/// over the network, as its private socket admits only the administrator. An isolated instance has
-/// only that socket.
+/// Connects read-only as the cluster's user to the cluster's database. A node that listens for
+/// clients is reached over the network, as its private socket admits only the administrator. An
+/// isolated instance has only that socket.
 pub(super) async fn connect_read_only(node: &Node, timeout: Duration) -> Result<Session> {
     connect_read_only_to(node, cluster_database(node), timeout).await
 }

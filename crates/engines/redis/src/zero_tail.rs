@@ -26,7 +26,8 @@ const UNFINISHED_COPY_FILE: &str = "appendonly.before-repair.part";
 const CHECKSUM_BYTES: u64 = 8;
 const BLOCK_BYTES: u64 = 64 << 10;
 
-/// Repairs the file before a start. Does nothing while the server runs.
+/// Repairs the file before a start. Does nothing while the server runs, or for an isolated
+/// instance, which clients cannot reach.
 pub(super) async fn repair(node: &Node) -> Result<()> {
     if node.exposure != Exposure::Served
         || node.runtime.inspect(&served_instance(node)).await?.state == InstanceState::Running

@@ -58,6 +58,7 @@ impl Backups for OpenSearch {
     async fn prepare_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
         require_backup_not_newer(node, metadata)?;
         let checksum_check = checksummed_source::verify(&node.paths.data).await?;
+        // At its next start, the node bootstraps a new cluster instead of joining one.
         MemberPhase::Begins.write(node).await?;
         chown_to_node_user(node, &node.paths.data).await?;
         Ok(vec![checksum_check])
@@ -65,6 +66,7 @@ impl Backups for OpenSearch {
 
     /// Restores the snapshot, which needs a running server, and compares the document counts.
     async fn check_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
+        // A backup has no accounts, so the node gets those of its own cluster.
         self.ensure(node).await?;
         let snapshot = restore_snapshot(node).await?;
         let api = admin_api(node)?;
@@ -90,6 +92,7 @@ impl Backups for OpenSearch {
             let path = format!("/{}/_close?ignore_unavailable=true", encode_name(index));
             api.call(ACTION, Method::POST, &path, None).await?;
         }
+        // The backup had to lift `index.blocks.metadata`, so the indices that had it get it again.
         states.set_blocks(node, true).await?;
         let total = elements(&snapshot["indices"]).count();
         let detail = match metadata.exact.len() {

@@ -12,11 +12,14 @@ const MAX_SESSIONS: usize = 20_000;
 pub(crate) async fn run(data_dir: &Path) -> Result<()> {
     let socket = data_dir::gateway_socket(data_dir)?;
     ignore_hangups()?;
-    // A gateway that is late with a lease closes the primary's connections.
+    // The gateway closes a primary's connections if it handles the renewal of the primary's lease
+    // too late, so it gets a higher CPU priority. That applies to the whole process session, and is
+    // therefore set only if this process leads its session.
     let own = rustix::process::getpid();
     if rustix::process::getsid(None) == Ok(own) {
         mainstay_drivers::priority::favour_session(own);
     }
+    // If Mainstay is killed while clients are paused, this task starts `mainstay finish` for them.
     let watching = tokio::spawn(finish::watch(data_dir.into(), socket.clone()));
     let tls = TlsOptions { dir: tls::authority_dir(data_dir), clock: now };
     let tunnels = Some(TunnelOptions {

@@ -44,6 +44,8 @@ pub(crate) async fn stop(orphans: Vec<Orphan>) -> Result<()> {
     Ok(())
 }
 
+/// Whether the process is a database, and not one of Mainstay's own: a gateway, `mainstay finish`
+/// or etcd.
 fn is_engine(orphan: &Orphan) -> bool {
     !mainstay_agent::is_gateway(&orphan.id) && !["finish", "etcd"].contains(&orphan.id.0.as_str())
 }

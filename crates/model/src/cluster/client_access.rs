@@ -11,6 +11,7 @@ pub struct ClientAccess {
     pub is_local: bool,
     pub allow_list: Vec<AllowEntry>,
     pub require_tls: bool,
+    /// Whether TLS is required by Mainstay's default, and not by a user's choice.
     pub is_tls_by_default: bool,
 }
 
@@ -33,8 +34,8 @@ impl ClientAccess {
         })
     }
 
-    /// Returns the access for an endpoint at this network address that admits no further clients.
-    /// What loopback has kept out, the allow-list and TLS have to keep out there.
+    /// Returns the access for an endpoint that moves to this network address. If it was on
+    /// loopback, it now requires TLS, and an empty allow-list gets this machine as its only client.
     pub fn moved_to(mut self, address: IpAddr) -> ClientAccess {
         if !self.is_local {
             return self;

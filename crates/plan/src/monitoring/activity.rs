@@ -15,7 +15,8 @@ pub struct Event {
     pub noun: &'static str,
     pub kind: String,
     /// For an operation, this is its status. An alert is `open`, or `raised` if it is over, and its
-    /// end is `cleared`. A crash is `recovered`, and a kill is `killed`.
+    /// end is `cleared`. A crash is `recovered`, a kill is `killed`, and connections that the
+    /// gateway has closed are `closed`.
     pub status: String,
     /// The duration of an operation that has ended.
     pub seconds: Option<f64>,

@@ -1,4 +1,7 @@
 //! Verbs for the builds of engines that Mainstay installs.
+//!
+//! The packages of an *unresolved* build are chosen only when it is installed. A *bundle* is the
+//! stored form of a build, from which it can be installed without a download.
 
 use super::{Done, Verb};
 use mainstay_drivers::storage::RepositoryRef;

@@ -30,6 +30,7 @@ export const backupsOfQuery = (project: string, cluster: string) =>
     initialPageParam: '',
     getNextPageParam: (page) => page.next ?? undefined,
     refetchInterval: pollUnlessLive(),
+    // `belongs` tells api/merge.ts whether a backup that arrives in an event is added to this cached list.
     meta: { belongs: (b: Backup) => b.cluster === cluster || b.cluster_id === cluster },
   });
 

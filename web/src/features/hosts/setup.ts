@@ -4,7 +4,7 @@ import { keys } from '~/api/keys';
 import type { AddHost, Operation, Plan } from '~/api/schema';
 import { trackOperation } from '~/features/operations';
 
-// Not in queries.ts, which is part of the first script.
+// The requests that add and upgrade hosts. They are not in queries.ts, so that they stay out of the bundle that the browser loads first.
 
 export const sshKeyQuery = (project: string) =>
   queryOptions({

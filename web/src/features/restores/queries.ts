@@ -27,6 +27,7 @@ export const restoresQuery = (project: string, cluster: string) =>
     initialPageParam: '',
     getNextPageParam: (page) => page.next ?? undefined,
     refetchInterval: pollUnlessLive(),
+    // `belongs` tells api/merge.ts whether an object that arrives in an event is added to this cached list.
     meta: { belongs: (r: Restore) => r.target_cluster === cluster },
   });
 
@@ -42,7 +43,6 @@ export const tableRestoresQuery = (project: string, cluster: string) =>
           }),
         ),
       ),
-    // `began` adds every operation that this browser starts to all cached lists of the cluster, whatever its kind.
     select: (page) => page.items.filter((o) => o.kind === 'extract'),
     refetchInterval: pollUnlessLive(),
     meta: { belongs: (o: Operation) => o.cluster === cluster && o.kind === 'extract' },

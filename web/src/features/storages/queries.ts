@@ -97,7 +97,8 @@ export const projectSchedulesQuery = (project: string) =>
 
 /**
  * Adds the storage to the schedules of `users`, which are clusters and groups, and starts a copy of each of `backups` there. The copies are
- * not tracked with `began`, so they cause no notifications. `isPartial` is not sent: the caller reads it back for its result text.
+ * not passed to `trackOperation`, so they do not count as the user's own operations. `isPartial` is not sent: the caller reads it back for
+ * its result text.
  */
 export function useUseStorage(project: string, storage: string) {
   const client = useQueryClient();

@@ -6,15 +6,15 @@ import classes from './StatusBadge.module.css';
 interface Props {
   noun: Noun;
   status: string;
-  /** When it was last heard of; older than 30 s it is said. */
+  /** When the status was last observed. It is shown only if `stale` is set or the page is offline. */
   observedAt?: string | null;
-  /** A moment too old to be trusted as now. */
+  /** Whether the caller considers the status too old to be shown as current. */
   stale?: boolean;
   /** Replaces the look of the status. */
   look?: Look;
 }
 
-/** Icon and word on a soft fill, with an outline of its own: no pair rests on colour alone. */
+/** Shows a status as an icon and a word, so that colour is never the only difference between two statuses. */
 export function StatusBadge({ noun, status, observedAt, stale, look }: Props) {
   const { link } = useConnection();
   const old = stale || (link === 'offline' && observedAt);
@@ -46,7 +46,7 @@ export function Badge({ look }: { look: Look }) {
   );
 }
 
-/** The icon alone where the row says the rest; its word is its name. */
+/** Shows only the icon of a status. Its tooltip and accessible name are `name`, or else the word for the status. */
 export function StatusIcon({
   noun,
   status,

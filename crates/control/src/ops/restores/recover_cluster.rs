@@ -249,6 +249,8 @@ async fn catalogue(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Res
     }
     wal_catalogue::sync_parts(tx, &state.cluster, &state.storage, discovered.wal_parts.clone())
         .await?;
+    // The repository's path has the other installation's project ID, which is needed to open it
+    // again.
     store::kv::put(tx, &repositories::path_project_entry(&state.cluster), state.project.as_str())
         .await?;
     let mut new = store::clusters::get(tx, &state.new.create.cluster).await?;

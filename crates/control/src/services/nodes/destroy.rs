@@ -349,5 +349,6 @@ pub(crate) async fn delete_own_copy(
     plan: NodePlan,
     aside: String,
 ) -> Result<()> {
+    // With an empty `label`, the agent deletes the present data instead of renaming it.
     call_agent(cx, SwapBack { plan, label: String::new(), aside }).await.map(drop)
 }

@@ -43,11 +43,12 @@ const MAX_NAMED_TABLES: usize = 5;
 type Tables = BTreeMap<String, Table>;
 
 /// Opens a session in the cluster with the same settings as at the source. It logs in as the
-/// cluster's user, who could replace a listed table with a view that runs code with the reader's
-/// rights.
+/// cluster's user, not as the administrator: that user could replace a listed table with a view
+/// that runs code with the reader's rights.
 pub(super) async fn open_cluster_reader(node: &Node) -> Result<Session> {
     let mut session = cluster_session(node).await?;
-    // Counters are raised with `ALTER TABLE`.
+    // This session raises counters with `ALTER TABLE`. Without this setting, MySQL refuses that for
+    // a table if a foreign key refers to a key of it that is not unique.
     if dialect(node).vendor == Vendor::MySql {
         session.run(ACTION, &format!("SET SESSION {ALLOW_OLD_FOREIGN_KEYS}")).await?;
     }
@@ -139,7 +140,8 @@ pub(super) async fn compare_fully(
     })?;
     let source_session = &mut at_source.session;
     let cluster_session = &mut in_cluster.session;
-    // MariaDB would write a commit to its log, because of the savepoint.
+    // The snapshots end with a rollback. They have a savepoint, so MariaDB would write a commit to
+    // its binary log.
     source_session.run(ACTION, "ROLLBACK").await?;
     cluster_session.run(ACTION, "ROLLBACK").await?;
     // MySQL reports a counter that is too low until the table has been opened, as it now has.

@@ -22,6 +22,8 @@ use mainstay_model::{
 #[async_trait]
 impl QueryAnalyzer for Postgres {
     async fn full_text(&self, node: &Node, id: &str) -> Result<Option<String>> {
+        // The text is cut in bytes, of which a character has at most four. With one more byte, a
+        // text that is too long is still too long after the cut.
         let query = format!(
             "SELECT substr(textsend(query), 1, {MAX_STATEMENT_CHARS} * 4 + 1)
              FROM public.pg_stat_statements

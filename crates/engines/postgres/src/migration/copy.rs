@@ -75,6 +75,8 @@ async fn copy_parts(node: &Node, from: Login, schema_dump: &SchemaDump) -> Resul
     let access = SourceAccess::fetch(node, &from).await?;
     rights::create_roles(node, &access.plan).await?;
     schema_dump.restore(node, &entries, "--section=post-data").await?;
+    // The policies of row-level security exist now, and must not apply to the copy of the rows of
+    // hypertables.
     policies::grant_bypass_rls(node).await?;
     hypertables.copy(node, &from).await?;
     policies::revoke_bypass_rls(node).await?;
@@ -104,6 +106,8 @@ pub(super) struct SchemaDump {
 }
 
 impl SchemaDump {
+    /// Returns the paths of the node's files. An isolated instance is the scratch server in which a
+    /// migration is tried first, and its files are named `trial`.
     pub fn for_node(node: &Node) -> SchemaDump {
         let path = node.paths.run.join(if node.exposure == Exposure::Served {
             "migration"

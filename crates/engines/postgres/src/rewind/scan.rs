@@ -3,6 +3,8 @@
 //!
 //! A page is *doubtful* if it is empty, has a wrong checksum, or has a later LSN than expected. It
 //! is then compared with the same page on a verified node.
+//!
+//! Before a rewind, [`has_recent_change_after`] reads a sample of the stopped node's pages.
 
 use crate::{
     capture::pages::{is_intact, is_new, page_lsn, segment_number},

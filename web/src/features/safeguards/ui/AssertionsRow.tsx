@@ -11,7 +11,7 @@ import { AssertionsDialog } from './AssertionsDialog';
 import { Row } from './Row';
 import classes from './Safeguards.module.css';
 
-/** What each drill asks of the restored data. */
+/** Lists the assertions: the user's own queries that each restore test runs on the restored data. The page calls them checks. */
 export function AssertionsRow({ project, cluster }: { project: string; cluster: Cluster }) {
   const query = useQuery(assertionsQuery(project, cluster.name));
   const [open, setOpen] = useState(false);
@@ -21,6 +21,7 @@ export function AssertionsRow({ project, cluster }: { project: string; cluster: 
       {all.length > 0 ? 'Change checks…' : 'Add checks…'}
     </ActButton>
   ) : null;
+  // The status 409 means that the engine does not support assertions, which is not shown as a failure.
   const refused = isProblem(query.error, 409) ? (
     <span className={classes.dim}>
       <ErrorMessage error={query.error} />

@@ -22,6 +22,7 @@ interface Listeners {
   ended: (ended: Ended) => void;
 }
 
+/** The URL of the WebSocket. With `confirm=true`, the server asks before it runs a statement that deletes a table or more. */
 function address({ project, cluster, node, database }: Place): string {
   const path = `/api/v1/clusters/${encodeURIComponent(cluster)}/nodes/${encodeURIComponent(node)}/terminal`;
   return `${location.origin.replace(/^http/, 'ws')}${path}?project=${encodeURIComponent(project)}&confirm=true${database ? `&database=${encodeURIComponent(database)}` : ''}`;

@@ -1,5 +1,5 @@
-//! Clusters that were being created when Mainstay's own backup was made. They may have got data and
-//! backups afterwards.
+//! Prepares the recovery of clusters that were being created when Mainstay's own backup was made.
+//! Their rows may lack addresses, although the clusters may have got data and backups afterwards.
 
 use super::Watcher;
 use crate::{
@@ -22,6 +22,8 @@ pub(super) async fn assign_addresses(
     if cluster.setup.attached {
         return Ok(());
     }
+    // An empty host means that the creation had not saved any address yet. Its steps that choose
+    // and save the addresses run here.
     if cluster.read_write.host.is_empty() {
         let mut tx = app.store.begin_write().await?;
         let mut state = create_cluster::State {
@@ -43,6 +45,8 @@ pub(super) async fn assign_addresses(
             cluster.name
         ));
     }
+    // A later step of the creation gives each node its own port, if the engine needs that. A
+    // cluster that is still being created has a `phase`.
     if cluster.setup.node_endpoints.is_empty() && cluster.phase.is_some() {
         addresses::node_endpoints(app, &cluster.id).await?;
     }

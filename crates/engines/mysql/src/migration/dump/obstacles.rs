@@ -34,7 +34,8 @@ pub(super) struct TrialLog {
 }
 
 impl TrialLog {
-    /// Records a statement. Of several on one line, the first definition counts.
+    /// Records a statement. Of several on one line, the first definition counts. `kind` is the
+    /// index of the token that names the kind of the defined object, such as `TABLE`.
     pub fn record(&mut self, line: u64, statement: &Statement<'_>, kind: Option<usize>) {
         let subject = self.subjects.entry(line).or_default();
         subject.has_no_break_space |= has_no_break_space(statement);
@@ -83,7 +84,8 @@ pub(super) fn only_changes_rows(statement: &Statement<'_>) -> bool {
     statement.token(0).is_any(&["INSERT", "REPLACE"]) && !has_no_break_space(statement)
 }
 
-/// Whether the statement has a no-break space outside of quotes.
+/// Whether the statement has a no-break space outside of quotes, as text that was copied from a web
+/// page often does. The user gets special advice for such a statement.
 fn has_no_break_space(statement: &Statement<'_>) -> bool {
     let has_one = |text: &[u8]| !text.is_ascii() && find_bytes(text, NO_BREAK_SPACE).is_some();
     has_one(statement.text)
