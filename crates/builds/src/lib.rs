@@ -1,7 +1,7 @@
 //! Builds of engines on one machine: the catalogue, updates, downloads, bundles, and the
 //! directories that builds are unpacked to.
 //!
-//! Callers do not work on one directory at the same time.
+//! This crate does not lock these directories. Callers must not work on the same one concurrently.
 
 mod advisories;
 mod amendments;

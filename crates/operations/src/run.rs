@@ -211,6 +211,7 @@ impl OperationRun {
             if failures >= options.retry.max_attempts || !e.is_transient() {
                 return Ok(Some(e));
             }
+            // With `true`, a cancel ends the wait early.
             self.back_off(failures, &e, true).await?;
         }
         Ok(None)
@@ -230,6 +231,7 @@ impl OperationRun {
             recorded.error = None;
             recorded.started_at = recorded.started_at.or(Some(now));
         };
+        // With `true`, an earlier cancel wins: nothing is written, and the step does not start.
         self.write(StepRef { step: step.name, undo: false }, TxWork::Nothing, true, edit).await
     }
 

@@ -16,12 +16,14 @@ import {
 import type { ComponentType } from 'react';
 import { AlertsMark, ClustersMark, OperationsMark, RecoveryMark, StoragesMark } from './marks';
 
+/** A page of a project, as an entry of the navigation. */
 export interface Noun {
   path: string;
   label: string;
   icon: TablerIcon;
-  /** The key after `g`. */
+  /** The keyboard shortcut: pressing `g` and then this key opens the page. */
   key?: string;
+  /** The badge after the label, with a count or a warning. */
   Mark?: ComponentType<{ project: string }>;
 }
 

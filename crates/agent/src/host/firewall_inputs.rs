@@ -23,7 +23,7 @@ pub(crate) struct ClusterFirewall {
     pub table: TableState,
 }
 
-/// The state of a cluster's table in the kernel.
+/// The state of the nftables table that holds a cluster's rules.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum TableState {
     Unknown,

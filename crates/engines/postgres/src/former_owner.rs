@@ -15,6 +15,7 @@ use mainstay_model::{
 /// Lists the databases that the user `$1` has owned, except those in `$3`, which it still owns.
 /// Mainstay gives an owner `CREATE` on the database, and makes the cluster's user `$2` a member of
 /// its role. A user with only one of these got it through SQL, and keeps it.
+/// The connection limit -2 marks a database whose `DROP` was interrupted.
 const FORMERLY_OWNED_DATABASES: &str = "
 SELECT textsend(d.datname::text)
 FROM pg_database d, pg_roles r

@@ -11,8 +11,9 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use sha2::{Digest, Sha256};
 use std::{net::IpAddr, os::fd::AsFd, path::Path};
 
-/// Returns the address that the node listens on. An isolated instance gets one that no cluster
-/// uses, because it may share the network with the served node.
+/// Returns the address that the node listens on. An isolated instance, a temporary server that
+/// clients cannot reach, gets one that no cluster uses, because it may share the network with the
+/// node's regular server.
 pub fn address(node: &Node) -> IpAddr {
     // An isolated instance's address is derived from its data directory. It is in the loopback
     // range from 127.200.0.1 to 127.249.255.250.

@@ -13,7 +13,8 @@ use std::{
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// Starts the task that runs rehearsals. It ends after the shutdown, when it has cleaned up.
+/// Starts the task that runs rehearsals: tests of the disaster recovery in a scratch directory. The
+/// task ends after the shutdown, when it has cleaned up.
 pub type StartRehearsals = fn(Arc<App>, Config, CancellationToken) -> JoinHandle<()>;
 
 /// The options of `mainstay up`, resolved and checked.

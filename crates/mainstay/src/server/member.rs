@@ -167,7 +167,8 @@ pub(super) async fn run(
     };
     let Membership { name, address, listen_address, first_host, .. } =
         serde_json::from_slice(&std::fs::read(membership_file(&data_dir))?).map_err(damaged)?;
-    // The package's empty installation may have left this file.
+    // This file has the address of the API, and marks a host that runs the control plane. The
+    // package's empty installation may have left it.
     let _ = std::fs::remove_file(data_dir.join("server.json"));
     let local = listen_address.unwrap_or(address);
     let hint = "if this machine has another address now, join again";
@@ -179,6 +180,8 @@ pub(super) async fn run(
     } else {
         network::listen(local, hint).await?
     };
+    // The gateway reads these settings. Database clients get the certificate of this host if its
+    // names match.
     let [chain, key, _] = Identity::of(&data_dir).files();
     TlsSettings { names: vec![], given: Some((chain, key)), clients: tls::client_tls() }
         .write(&tls::authority_dir(&data_dir))?;

@@ -13,7 +13,7 @@ const helps: Record<string, string> = {
   ssh_key: 'Leave empty to keep the current one. OpenSSH, PEM; stored encrypted',
 };
 
-/** What logs in to a storage; nothing where a directory of the machine needs none. */
+/** Returns the form fields for changing a storage's credentials, all of them optional. A local directory has none. */
 export function loginFields({ kind, location }: Storage): readonly Field[] {
   if (kind === 'borg' && !location.startsWith('ssh://')) return [];
   const fields = addable.find((k) => k.kind === kind)?.fields ?? [];
@@ -24,6 +24,7 @@ export function loginFields({ kind, location }: Storage): readonly Field[] {
   }));
 }
 
+/** Returns the form's error messages, by the name of their field. */
 export function loginFaults(draft: Draft): Draft {
   const has = (name: string) => Boolean(draft[name]?.trim());
   if (has('secret_key')) return {};
@@ -31,6 +32,6 @@ export function loginFaults(draft: Draft): Draft {
   return has('session_token') ? { secret_key: 'A session token needs its secret key.' } : {};
 }
 
-/** What is sent: only what was filled in. */
+/** Builds the request from the fields that were filled in, so that the others keep their values. */
 export const loginBody = (fields: readonly Field[], draft: Draft): PatchStorage =>
   filled(fields, draft) as PatchStorage;

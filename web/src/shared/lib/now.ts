@@ -1,6 +1,6 @@
 import { useSyncExternalStore } from 'react';
 
-/** One timer for all ages of the page; it rests while nobody looks. */
+/** The components that show a relative time, such as "5 min ago". One timer updates them all, except while the tab is hidden. */
 const listeners = new Set<() => void>();
 let timer: ReturnType<typeof setInterval> | undefined;
 let drift = 0;
@@ -27,7 +27,10 @@ function subscribe(listener: () => void) {
   };
 }
 
-/** How far this machine's clock is behind the server's, in ms. Ages follow the server. */
+/**
+ * Sets how far the browser's clock is behind the server's, so that relative times follow the server's clock. A difference of up to 5
+ * seconds is ignored.
+ */
 export function setDrift(ms: number) {
   drift = Math.abs(ms) > 5000 ? ms : 0;
 }
@@ -36,7 +39,7 @@ export const clockDrift = () => drift;
 
 export const serverNow = () => Date.now() + drift;
 
-/** Ticks each `every` ms: a second where something runs, a minute elsewhere. */
+/** Returns the server's time, rounded down to a multiple of `every` ms. The component renders again when that value changes. */
 export function useNow(every = 1000): number {
   return useSyncExternalStore(subscribe, () => Math.floor(now / every) * every);
 }

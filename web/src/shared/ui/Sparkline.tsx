@@ -2,7 +2,7 @@ import classes from './Sparkline.module.css';
 
 const [WIDTH, HEIGHT] = [240, 40];
 
-/** Pieces of a line between its gaps: unknown is never drawn as a zero. */
+/** Returns the SVG `points` of each piece of the line. An unknown value (`null`) leaves a gap, so that it does not look like a zero. */
 export function pieces(values: readonly (number | null)[], top: number): string[] {
   const x = (n: number) => Math.round((n / Math.max(1, values.length - 1)) * WIDTH * 10) / 10;
   const y = (v: number) =>
@@ -12,7 +12,7 @@ export function pieces(values: readonly (number | null)[], top: number): string[
     if (v === null) all.push([]);
     else all.at(-1)?.push(`${x(n)},${y(v)}`);
   });
-  // A single point is a line of no length: its round end makes a dot of it.
+  // A single point is repeated: a line of no length with round ends is drawn as a dot.
   return all
     .filter((p) => p.length > 0)
     .map((p) => (p.length === 1 ? `${p[0]} ${p[0]}` : p.join(' ')));

@@ -31,6 +31,8 @@ pub fn pending<'a>(
         nodes.into_iter().map(|node| (node, app.observed(&node.id))).collect();
     let nodes: Vec<(&Node, &NodeObservation)> =
         seen.iter().map(|(node, seen)| (*node, seen)).collect();
+    // The cluster's version also has the IDs of the builds that its engine needs, such as Java. All
+    // known builds with their names are added, so that their updates are found too.
     let mut builds = engine.builds.clone();
     let is_needed =
         |build: &&EngineBuild| build.name != engine.name && cluster.version.contains(&build.id);

@@ -16,6 +16,7 @@ pub async fn all(app: &App) -> Result<()> {
         .map(|topology| &topology.cluster)
         .filter(|cluster| cluster.setup.pooling.is_some())
         .collect();
+    // Forgets the problems of clusters that no longer have a pooler. The cache is ordered by ID.
     app.pooler_problems
         .retain(|id| clusters.binary_search_by_key(&id, |cluster| &cluster.id).is_ok());
     let ensure_pooler =

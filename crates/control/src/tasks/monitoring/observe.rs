@@ -25,7 +25,8 @@ pub async fn all(app: &App) -> Result<()> {
         probes.push(probe::probe_clusters(app, batch));
     }
     stream::iter(probes).buffer_unordered(CONCURRENT_CALLS).collect::<()>().await;
-    // Each of these nodes has a result now, so further results are those of other nodes.
+    // Every existing node has a result now. If there are more results than nodes, some belong to
+    // deleted nodes, and are removed.
     let nodes = || cache.not_deleting().flat_map(|topology| &topology.nodes);
     if app.probes.count() > nodes().count() {
         let alive: HashSet<_> = nodes().map(|node| &node.id).collect();

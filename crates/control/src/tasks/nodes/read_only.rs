@@ -22,6 +22,8 @@ use mainstay_operations::LockMode;
 use mainstay_rpc::verbs::{ListRouteStatuses, SetRoute};
 
 pub async fn all(app: &App) -> Result<()> {
+    // The task `leaders` also keeps the routes while the agents may still choose a cluster's
+    // primary (`agent_managed`).
     if !app.agent.is_single_host() || !leaders::load_state(app).await?.agent_managed.is_empty() {
         return Ok(());
     }

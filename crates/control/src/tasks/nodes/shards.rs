@@ -104,6 +104,7 @@ async fn reconcile(
     for (node, _) in probes.iter().filter(|(_, probe)| {
         is_idle && probe.shard.as_ref().is_some_and(|state| state.knows_former_nodes)
     }) {
+        // Even with an empty `leaving`, the node forgets those that were removed or rebuilt.
         app.agent.call(&ForgetNodes { plan: topology.plan(node)?, leaving: vec![] }).await?;
     }
     let may_move =

@@ -3,7 +3,8 @@
 use mainstay_model::{Error, ErrorCode, Sensitive};
 use std::time::Duration;
 
-/// How long the server may plan. It waits for a lock for 5 s.
+/// How long the server may take to plan a query. The engines limit a wait for a lock to 5 s, so
+/// that it ends first, with [`locked`].
 pub const PLANNING_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub fn several_statements() -> Error {

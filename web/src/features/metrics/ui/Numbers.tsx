@@ -4,7 +4,7 @@ import { Unknown } from '~/shared/ui/Time';
 import { metricsOf } from '../charts';
 import { summary } from '../model';
 
-/** The same as the charts, for who would rather read: now, and the highest of the time shown. */
+/** Shows the metrics of the charts as a table, with each node's current value and its highest value in the chosen period. */
 export function Numbers({ curves, nodes }: { curves: Curves; nodes: readonly NodeCurves[] }) {
   return (
     <Table.ScrollContainer minWidth={160 * (nodes.length + 1)}>

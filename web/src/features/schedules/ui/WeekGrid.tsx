@@ -13,7 +13,10 @@ interface Props {
 
 const hours = Array.from({ length: 24 }, (_, n) => n);
 
-/** The week by hours; a filled cell runs, its number says how often. Its heads are toggles. */
+/**
+ * Shows a schedule as a grid of days and hours. A cell is filled if backups run in that hour, and has their number if there are several.
+ * Clicking a day or an hour in the headings turns it on or off.
+ */
 export function WeekGrid({ when, label, onDay, onHour }: Props) {
   const cells = grid(when);
   return (

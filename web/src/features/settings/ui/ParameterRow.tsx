@@ -6,9 +6,9 @@ import classes from './SettingsPage.module.css';
 
 interface Props {
   parameter: Parameter;
-  /** What is set; without it the engine's default holds. */
+  /** The saved value. Without it, the engine's default applies. */
   set?: string;
-  /** What is wanted; null is back to the default. */
+  /** The user's unsaved value. It is `null` after a reset to the default, and `undefined` if the user has not changed the field. */
   draft?: string | null;
   readOnly: boolean;
   change: (value: string | null) => void;
@@ -16,6 +16,7 @@ interface Props {
 
 export function ParameterRow({ parameter: p, set, draft, readOnly: mayNotEdit, change }: Props) {
   const readOnly = mayNotEdit || p.creation_only === true;
+  // The value is validated only after the text field has lost the focus once.
   const [checked, setChecked] = useState(false);
   const now = set ?? p.default;
   const value = draft === undefined ? now : (draft ?? p.default);

@@ -97,6 +97,7 @@ pub(super) async fn from_stopped(
     {
         return Ok(());
     }
+    // This checks that every node can be read. With `false`, it needs no space for a local copy.
     cold::validate_and_measure(app, topology, false).await?;
     let storages = copies::preferred_storages(app, &cluster.id).await?;
     let new = child_backup::Child {

@@ -175,6 +175,7 @@ impl Comparison {
                 columns.retain(|column| table.value(&column.name).is_some());
                 columns.iter_mut().for_each(|column| column.table.clone_from(&table.name));
             }
+            // This is not a cutover (`false`), so the queries have no time limit.
             self.notes.extend(sequences::advance(target, &mut self.cluster, all, false).await?);
         }
         Ok(())
@@ -183,6 +184,7 @@ impl Comparison {
     /// Inserts the rows, and leaves the transaction open.
     async fn insert(&mut self, target: &Node, progress: &Progress) -> Result<()> {
         self.advance_sequences(target).await?;
+        // A user's trigger can read this variable to skip its work for the restored rows.
         self.cluster.run(ACTION, &format!("SET @{RESTORE_VARIABLE} = 1")).await?;
         self.cluster.run_all(ACTION, &INSERTING.map(String::from)).await?;
         let mut parents: Vec<(String, String)> = vec![];
