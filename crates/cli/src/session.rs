@@ -419,7 +419,8 @@ impl Session {
         }
         let Plan { summary, warnings, .. } = self.plan(request).await?;
         let warnings = warnings.into_iter().map(|warning| format!("warning: {warning}"));
-        // Of a plan that rents machines, only the first two lines are printed.
+        // Of a plan that rents machines, only the first two lines are printed. They say what is
+        // created, and which machines are rented for it.
         let summary_lines = if costs_money { 2 } else { usize::MAX };
         summary
             .into_iter()

@@ -1,5 +1,5 @@
-//! Activity and statistics of a running server. Only planning waits for a lock that a client holds,
-//! and not for long.
+//! Activity and statistics of a running server. Only the planning of a query may wait for a lock
+//! that a client holds, and not for long. No other call waits for such a lock.
 
 use crate::{Result, node::Node};
 use async_trait::async_trait;

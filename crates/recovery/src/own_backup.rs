@@ -129,12 +129,14 @@ impl Candidates {
     }
 
     /// Returns the claims (leadership numbers) of the control planes whose histories a recovery
-    /// from `used` does not follow.
+    /// from `used` does not follow. The recovered database records these claims as overruled.
     pub fn superseded_claims(&self, used: &DiscoveredBackup) -> Vec<i64> {
         // The best backup decides, even if it was damaged and an older one was used in its place.
         let chosen = provenance(&self.backups.first().map_or(used, |best| &best.backup).facts);
         let provenances = own_backups(&self.found).map(|backup| provenance(&backup.facts));
         let others = provenances.filter(|other| {
+            // A control plane with a higher claim and another history counts even if the chosen
+            // history descends from that one.
             let is_later =
                 other.claim.number > chosen.claim.number && other.lineage != chosen.lineage;
             !other.is_attempt && (is_later || !chosen.lineage.descends_from(&other.lineage))

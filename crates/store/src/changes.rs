@@ -6,7 +6,9 @@
 //! times in between is read once.
 //!
 //! SQLite and PostgreSQL have different trigger syntax, so the triggers are not in a migration.
-//! Whenever a store is opened, those that differ from [`WATCHED`] are recreated.
+//! Whenever a store is opened, they are created from [`WATCHED`].
+//!
+//! The last sequence number is in the table `change_head`, whose only row has the key `one = 1`.
 
 use crate::{StoreKind, error::error, query::Query};
 use mainstay_model::Result;

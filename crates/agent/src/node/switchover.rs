@@ -114,6 +114,7 @@ impl Agent {
         .await?;
         let mark_primary = |record: &mut Record| {
             record.role = Some(NodeRole::Primary);
+            // The promotion may begin a new timeline or replication ID, which a probe records.
             record.history = None;
         };
         self.registry.change(&verb.plan.id, mark_primary).await?;

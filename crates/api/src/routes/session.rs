@@ -22,6 +22,8 @@ pub(crate) async fn sign_in(http: Http, request: dto::SignIn) -> Result<Response
     let named = audited_user(visitor, &request.user).await;
     let attempt = sessions::sign_in(&shared.app, &request, visitor.peer, user_agent(&http));
     let result = limit_anonymous(&http, &request.user, attempt).await;
+    // If only the second factor is missing, the password was right. The audit log then names the
+    // user as the actor, although the request fails.
     if let (Err(e), Some(user)) = (&result, &named)
         && audit::asks_for_second_factor(e)
     {

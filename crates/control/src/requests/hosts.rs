@@ -53,7 +53,8 @@ pub async fn open(
     app.agent.set_network(network);
     let first = hosts::first(app).await?;
     if address.is_some() && (address, listen_address) != (first.address, first.listen_address) {
-        // With a standby, a lease in the shared database tells copies of a host apart.
+        // A new address may mean that this machine is a clone, so the former one is recorded. With
+        // a standby that is not needed: a lease in the shared database tells the machines apart.
         if let Some(former) = first
             .address
             .filter(|former| Some(*former) != address && app.options.standby_secret.is_none())

@@ -61,7 +61,8 @@ pub(super) async fn repair(node: &Node) -> Result<()> {
     ensure(&connect_admin(node).await?, node).await
 }
 
-/// Returns a statement that lets the cluster's user call `pg_stat_statements_reset`.
+/// Returns a statement that lets the cluster's user call `pg_stat_statements_reset`. Only functions
+/// of a C library have a `probin`, so a user's SQL function of that name is left out.
 pub(super) fn grant_reset_statement(node: &Node) -> String {
     let block = format!(
         "DECLARE found regprocedure; BEGIN

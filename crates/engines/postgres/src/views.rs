@@ -29,6 +29,8 @@ pub(super) async fn refill(admin: &Session) -> Result<Vec<(String, String)>> {
             .await
             .map_err(sql(action))?;
     }
+    // A view that reads another view fails while that one is still empty. So the failed views are
+    // tried again, until a round fills none.
     loop {
         let before = views.len();
         let mut failed = vec![];

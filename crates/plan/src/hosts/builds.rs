@@ -210,8 +210,9 @@ pub fn lost_extensions(engine: &EngineEntry, made_by: &str, read_by: &str) -> Ve
 
 /// Chooses the pinned version to which a cluster with the version `current` is upgraded. It has the
 /// cluster's extensions, and the same major version unless `requested` names a version. Returns
-/// `current` if the cluster is up to date, and `None` if no build matches. A cluster leaves a source
-/// that gets fixes only for a version that `requested` names, or because of a vulnerability.
+/// `current` if the cluster is up to date, and `None` if no build matches. If the source of the
+/// current build publishes security fixes, builds of that source are preferred, unless `requested`
+/// names only a version, or the current build has a vulnerability.
 pub fn for_upgrade(engine: &EngineEntry, current: &str, requested: Option<&str>) -> Option<String> {
     let mut wanted = VersionRequirement::parse(requested.unwrap_or_default());
     let adds_extensions = !wanted.tags.is_empty();

@@ -8,7 +8,7 @@ export const PROMISE = 'If the primary does not come back, a replica takes over 
 
 const NEEDS_ETCD = 'Failover between hosts needs three hosts with etcd installed.';
 
-/** Where all nodes accept writes. */
+/** The text about failover for a cluster in which all nodes accept writes. */
 export const SENT_PAST = 'If a node fails, clients are sent to another one automatically.';
 
 /** What the wizard says about a cluster that is not created yet. An existing cluster has the server's `failover`. `spread`: its nodes will be on several hosts. */

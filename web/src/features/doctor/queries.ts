@@ -3,7 +3,7 @@ import { api, readBody } from '~/api/client';
 import { keys } from '~/api/keys';
 import type { AcceptFinding, ReopenFinding } from '~/api/schema';
 
-/** The stream of events does not bring findings, and each look asks all hosts. */
+/** The polling interval. Findings are not in the event stream, so they are polled, but rarely, because each request asks all hosts. */
 const LOOK_AGAIN = 60_000;
 
 export const doctorQuery = (project: string) =>
@@ -11,7 +11,7 @@ export const doctorQuery = (project: string) =>
     queryKey: keys.part(project, 'doctor', project, 'report'),
     queryFn: () => readBody(api.GET('/api/v1/doctor', { params: { query: { project } } })),
     refetchInterval: LOOK_AGAIN,
-    // People come back from the page on which they mended a finding.
+    // A user who returns to this page may just have fixed a finding on another page.
     refetchOnMount: 'always',
   });
 

@@ -1,10 +1,10 @@
 import { useEffect, useRef } from 'react';
 import { preference } from './preferences';
 
-/** `g c` is two keys within a second; everything else is one. */
+/** The handlers by shortcut. A shortcut is one key, such as `f`, or two keys that are pressed within a second, such as `g c`. */
 type Keys = Record<string, (event: KeyboardEvent) => void>;
 
-/** Single keys belong to the page only where nobody types and no layer is open. */
+/** Whether the key is no shortcut: it has a modifier, was already handled, or was pressed in a field, menu, terminal or open dialog. */
 function taken(event: KeyboardEvent): boolean {
   if (event.ctrlKey || event.metaKey || event.altKey || event.defaultPrevented) return true;
   const target = event.target as HTMLElement | null;
@@ -19,6 +19,7 @@ function taken(event: KeyboardEvent): boolean {
   );
 }
 
+/** Listens for these shortcuts on the whole page, unless the user has turned single-key shortcuts off. */
 export function useKeys(keys: Keys, enabled = true) {
   const current = useRef(keys);
   useEffect(() => {

@@ -190,6 +190,8 @@ async fn view_with(
 ) -> Result<ClusterView> {
     let offsite =
         context.recovery_scope.restore_point(app, &cluster, overview.last_good.as_ref()).await?;
+    // The newest good backup may be of data that has since been replaced, as by a restore.
+    // `last_good_backup` prefers a backup of the current data.
     if overview.has_lineage || overview.last_good.as_ref().is_some_and(precedes_restore) {
         overview.last_good = app.last_good_backup(&cluster.id).await?;
     }

@@ -2,6 +2,9 @@
 //!
 //! The hash of a plan covers what the user has confirmed. The restore starts only if a new plan has
 //! the same hash.
+//!
+//! *Copy* has two meanings here. A `StoredCopy` is the backup in one storage. In `is_copy` and
+//! `CopyConfig`, a copy is a cluster for tests that is made from the backup of another cluster.
 
 use crate::{
     App,
@@ -146,7 +149,8 @@ pub async fn plan(
              must pass",
         );
     }
-    // Data restored from a snapshot on this host shares its disk blocks.
+    // The space is not checked here if the restore shares disk blocks, with a reflink backup or
+    // with a node, or if it overwrites the current files.
     if planned.copy_kind != REFLINK_KIND && !request.delta && planned.shares_with.is_none() {
         space::check_and_warn(app, planned.target.as_ref(), &mut planned.plan, request.is_copy)
             .await?;

@@ -208,12 +208,12 @@ pub(crate) async fn without_postponed_tests(
 }
 
 /// Whether a read budget explains why the cluster had no restore test lately. That needs a budget
-/// on every storage with a good copy of the last backup, and no latest test that did not pass.
+/// on every storage with a good copy of the last backup. The latest test, if any, must have passed.
 async fn is_test_postponed(app: &App, id: &ClusterId) -> Result<bool> {
     let mut conn = app.store.read().await?;
     let cluster = store::clusters::get(&mut conn, id).await?;
     let budgets = budgets(&mut conn, &cluster.project).await?;
-    // A backup that cannot be read excuses nothing.
+    // If there is no good backup, or its record cannot be read, the alert stays.
     let Ok(Some(backup)) = store::backups::last_good(&mut conn, id).await else { return Ok(false) };
     let good_copies = backup.copies.iter().filter(|copy| copy.is_good());
     let budgets_of_copies: Option<Vec<u32>> =

@@ -86,7 +86,8 @@ async fn check_member(app: &App, host: &Host) {
     )
     .await;
     let mut health_by_host = app.failover.etcd.lock();
-    // The check of the first host also drops its own old entry and those of removed hosts.
+    // Drop this host's old entry. The check of the first host, which has no `member`, also drops
+    // the entries of removed hosts.
     health_by_host.retain(|id, _| {
         *id != host.id && (host.member.is_some() || app.agent.joined_host(id).is_some())
     });

@@ -17,7 +17,7 @@ pub(super) const PREFIX: &str = "rpl_semi_sync";
 
 const ACKNOWLEDGER_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The vendor's words for the two sides, in variables and statements.
+/// The vendor's words for the primary's side and the replica's side, in variables and statements.
 pub(crate) fn sides(vendor: Vendor) -> (&'static str, &'static str) {
     match vendor {
         Vendor::MariaDb => ("master", "slave"),
@@ -92,10 +92,12 @@ pub(super) async fn set_mark(session: &mut Session, vendor: Vendor, mark: &str) 
     session.run("noting what it has received", &statement).await
 }
 
+/// Whether the server, as a replica, is set to acknowledge the writes of its primary.
 pub(super) async fn acknowledges(session: &mut Session, vendor: Vendor) -> Result<bool> {
     Ok(read_variable(session, &format!("{}_enabled", sides(vendor).1)).await? == "ON")
 }
 
+/// Returns the statement that turns a replica's acknowledgements on or off.
 pub(super) fn switch_statement(vendor: Vendor, is_on: bool) -> String {
     format!("SET GLOBAL {PREFIX}_{}_enabled = {}", sides(vendor).1, u8::from(is_on))
 }

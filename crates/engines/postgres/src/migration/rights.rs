@@ -53,6 +53,8 @@ pub(super) async fn apply(node: &Node, plan: &Plan) -> Result<()> {
     roles::set_memberships(&admin, plan, &present).await?;
     roles::set_settings(&admin, node, plan, &present).await?;
     let wanted = plan.wanted();
+    // In a migration into a further database, no client may connect to that database yet. Its
+    // `CONNECT` privileges therefore wait for `Step::Opening`.
     let is_locked = node.migration.database.is_some();
     let mut sync = Synchronizer { admin: &admin, node, wanted: &wanted, present, is_locked };
     sync.run(Step::Owner).await?;
@@ -62,6 +64,7 @@ pub(super) async fn apply(node: &Node, plan: &Plan) -> Result<()> {
         sync.present = Rights::from_session(&admin, node).await?;
     }
     sync.run(Step::Grant).await?;
+    // `finish` reads these two records when the database is opened to clients.
     Record::Opening.write(node, &sync.statements(Step::Opening)).await?;
     Record::FormerUser.write(node, &plan.former_user().map(String::from)).await?;
     let has_readers = plan.memberships().iter().any(|m| m.role == privileges::READ_DATA_ROLE);

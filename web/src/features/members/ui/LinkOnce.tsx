@@ -5,8 +5,9 @@ import { Time } from '~/shared/ui/Time';
 
 interface Props {
   title: string;
-  /** Whom it is for, and what whoever opens it does. */
+  /** The person for whom the link is meant. */
   to: string;
+  /** Completes the sentence "anyone who opens it …", such as "can set the password". */
   does: string;
   link: { url: string; expires_at?: string | null };
   onClose: () => void;

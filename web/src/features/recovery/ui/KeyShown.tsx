@@ -4,6 +4,7 @@ import { CopyField } from '~/shared/ui/CopyField';
 import { Sentence } from '~/shared/ui/Sentence';
 import { keyFile } from '../model';
 
+/** Lets the browser download `text` as a file with this name. */
 export function save(text: string, name: string) {
   const address = URL.createObjectURL(new Blob([`${text}\n`], { type: 'text/plain' }));
   const link = document.createElement('a');
@@ -13,7 +14,7 @@ export function save(text: string, name: string) {
   URL.revokeObjectURL(address);
 }
 
-/** A key on its way out: seen now, and gone from the page when the dialog closes. */
+/** Shows a recovery key to copy or download. `name` is used for the name of the downloaded file. */
 export function KeyShown({
   project,
   name,

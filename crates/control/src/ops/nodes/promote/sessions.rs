@@ -14,7 +14,8 @@ use mainstay_rpc::verbs::{CountMovedSessions, GetSessionVerifiers, PauseSessions
 /// How long transactions under way are waited for. All other clients wait meanwhile.
 const FOR_TRANSACTIONS_MS: u64 = 3_000;
 
-/// `None` if the sessions cannot be kept.
+/// Reads the password verifiers with which the gateways repeat the logins of the sessions that they
+/// move. `None` if the sessions cannot be kept.
 pub(super) async fn verifiers(app: &App, primary: NodePlan) -> Option<PasswordVerifiers> {
     ok_or_log(
         &primary.cluster.clone(),
@@ -22,7 +23,8 @@ pub(super) async fn verifiers(app: &App, primary: NodePlan) -> Option<PasswordVe
     )?
 }
 
-/// Returns the hosts that will count their sessions: all that answer, or none.
+/// Pauses the sessions on all reachable hosts. Returns these hosts for [`count`], or no host if the
+/// call has failed on one of them.
 pub(super) async fn pause(
     app: &App,
     cluster: &ClusterId,
@@ -35,7 +37,7 @@ pub(super) async fn pause(
     ok_or_log(cluster, answers.into_iter().collect::<Result<Vec<_>>>()).map_or(vec![], |_| hosts)
 }
 
-/// `None` unless all hosts tell their numbers.
+/// Adds up how many sessions the hosts have moved or closed. `None` unless all hosts report that.
 pub(super) async fn count(
     app: &App,
     cluster: &ClusterId,

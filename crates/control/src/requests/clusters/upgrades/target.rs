@@ -83,7 +83,8 @@ pub(super) async fn plan_target(
     if compare_versions(&version, &cluster.version).is_lt() {
         return Err(downgrade_error(plain_version(&version), cluster));
     }
-    // Checked before the download that it would waste.
+    // An upgrade to another series needs a good backup. This is checked before the build is
+    // installed, so that no download is in vain.
     if engines::properties(app, &cluster.engine)
         .await?
         .is_some_and(|facts| !same_series(&cluster.version, &version, facts.series_numbers))

@@ -39,7 +39,7 @@ use mainstay_engine_support::tables::{
 use mainstay_model::{backup_contents::MissingRows, error::sanitize};
 use std::collections::BTreeSet;
 
-/// Clients queue behind a statement that waits for a lock, so none waits long.
+/// Clients queue behind a statement that waits for a lock, so no statement here may wait long.
 const LOCK_TIMEOUT: &str = "SET lock_timeout = '10s'";
 
 fn database<'a>(node: &'a Node, spec: &'a MissingRowsSpec) -> &'a str {
