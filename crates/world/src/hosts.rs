@@ -1,5 +1,5 @@
 //! The connections to other hosts, which a test can cut. All of them lead to the one agent of the
-//! world.
+//! simulated world. [`Relay`] lets that agent open storages with the tickets of other hosts.
 
 use async_trait::async_trait;
 use mainstay_drivers::storage::{RepositoryRef, Storage, StorageReport, StorageSpec, Storages};

@@ -66,8 +66,8 @@ fn routing_fields(key: &LeaderRecord) -> impl PartialEq + '_ {
 }
 
 impl Agent {
-    /// Passes a value of a leader key to the cluster's state machines, and updates the route if the
-    /// value is new.
+    /// Passes a value of a leader key to the cluster's state machines, and records it if it is
+    /// newer. The route is updated, and the state saved, only if the [`routing_fields`] differ.
     pub(crate) async fn apply_leader_key(
         &self,
         cluster: &ClusterId,

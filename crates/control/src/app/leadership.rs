@@ -1,5 +1,5 @@
 //! Whether this control plane is the active one of its installation, and which clones of hosts it
-//! has detected.
+//! has detected. A clone is another machine that runs with a copy of a host's data directory.
 
 use mainstay_drivers::claims::StorageClaims;
 use mainstay_model::{HostId, Result, Time, claim::ReplacementCause};

@@ -1,8 +1,9 @@
 //! Finds the tables of other storage engines than InnoDB in multi-primary clusters, which do not
 //! replicate their rows, and makes Galera refuse new ones.
 //!
-//! A group of MySQL refuses the rows of such tables by itself. A node with
-//! `disabled_storage_engines` would leave its group when a node without that setting creates one.
+//! A group of MySQL refuses the rows of such tables by itself. Their creation is not refused there
+//! with `disabled_storage_engines`, because a node with that setting would leave its group when a
+//! node without it creates such a table.
 
 use crate::{
     connect::{Session, admin_session},

@@ -5,6 +5,9 @@
 //! The extension is installed in `template1`, but not in `postgres`, where Mainstay connects. After
 //! a package upgrade, the extension is unusable until it is updated, and Mainstay must keep working
 //! meanwhile.
+//!
+//! The file also finds the libraries and control files of extensions, whose directories differ
+//! between Debian's packages and the builds that Mainstay installs.
 
 use crate::{
     cells::Cells,

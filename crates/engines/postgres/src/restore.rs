@@ -1,4 +1,5 @@
-//! Restores a base backup into a data directory.
+//! Implements `Backups` for PostgreSQL. Making a backup is delegated to `capture`; this file
+//! restores one into a data directory, checks it in a restore test, and lists the manual steps.
 //!
 //! `prepare_restore` makes the directory startable and verifies every file against the manifest.
 //! The isolated instance then recovers to the end of the backup, on a new timeline. `check_restore`

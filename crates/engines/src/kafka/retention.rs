@@ -94,7 +94,7 @@ impl RaiseState {
 }
 
 /// Lets marked topics follow the cluster's setting again when that is due. It is called at each
-/// start, which is also when that setting changes.
+/// start, which is also when that setting changes. An isolated instance is left as it is.
 pub(super) async fn reset_expired_raises(node: &Node) -> Result<()> {
     if node.exposure != Exposure::Served {
         return Ok(());

@@ -234,6 +234,8 @@ pub fn restore(restore: &Restore, undo: bool, end: OperationOutcome<'_>) -> Opti
     restore_draft(restore, short, &subject, end)
 }
 
+/// The notification for the creation of a cluster's copy. `until` is set if the copy was made from
+/// reflinks of the source's present data, so that no backup was restored.
 pub fn cluster_copy_draft(restore: &Restore, end: OperationOutcome<'_>) -> Option<Draft> {
     let origin = match restore.until {
         Some(_) => "the present data".into(),

@@ -1,5 +1,6 @@
-//! Shows the traffic of a slow storage as progress. Several packs are transferred at once, so at
-//! the lowest bandwidth none finishes before work without progress counts as stuck.
+//! Shows the traffic of a slow storage as progress. Work whose progress does not change for a while
+//! counts as stuck. Several packs are transferred at once, so at the lowest bandwidth none of them
+//! would finish within that time.
 
 use super::repo::Repo;
 use bytesize::ByteSize;

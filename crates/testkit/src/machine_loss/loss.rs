@@ -1,4 +1,7 @@
 //! Loses the machine, recovers it, and compares the result with the promises and the rehearsal.
+//!
+//! A cluster's *promise* is the off-site restore point that its status shows. To *settle* is to
+//! wait until all data that is due has reached the off-site storages.
 
 use super::{Attempt, Report, Status, Walk, model::Cluster};
 use crate::now;
@@ -143,6 +146,7 @@ impl Walk<'_> {
             assert!(due <= found.rows.len(), "{} lacks promised rows: {found:?}", target.name);
         }
         cluster.replace(recovered);
+        // The recovered cluster must get an off-site restore point again, of any time.
         cluster.due_until = Some(Time(0));
     }
 

@@ -7,7 +7,8 @@ import { trackOperation } from '~/features/operations';
 import { partsOf } from './model';
 
 /**
- * Asks again until the server has tried the definitions, or the component has ended. What is sent has a password: nothing of it is kept.
+ * Checks whether a migration is possible. The request is repeated while the server still tries the source's schema in a scratch server,
+ * until the component unmounts. It contains a password, so `gcTime: 0` keeps it from staying in the cache.
  */
 export function useCheckMigration(project: string) {
   const running = useRef<AbortController>(undefined);
@@ -69,6 +70,7 @@ export function useCutOver(project: string, cluster: string) {
   });
 }
 
+/** Starts a migration. `hash` is that of the plan which the check has returned. */
 export function useStartMigration(project: string) {
   const client = useQueryClient();
   return useMutation({

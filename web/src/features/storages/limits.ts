@@ -1,6 +1,6 @@
 import type { PatchStorage, Storage } from '~/api/schema';
 
-/** Limits as they are typed: megabytes a second, and a number; empty is no limit. */
+/** The form for a storage's limits, as they are typed. `bandwidth` is in megabytes a second. An empty field means no limit. */
 export interface LimitsDraft {
   bandwidth: number | string;
   parallel: number | string;
@@ -36,11 +36,12 @@ export function limitsFaults(d: LimitsDraft): Partial<Record<keyof LimitsDraft, 
   };
 }
 
-/** Snapshots share blocks: nothing is written that could be slowed. */
+/** Whether a bandwidth limit applies. The kind `snapshot` makes reflinks, so it writes no data that could be slowed. */
 export const takesBandwidth = (s: Storage): boolean => s.kind !== 'snapshot';
 
-export const limitsBody = (d: LimitsDraft, slowed = true): PatchStorage => ({
-  ...(slowed
+/** Builds the request. `null` removes a limit. */
+export const limitsBody = (d: LimitsDraft, hasBandwidth = true): PatchStorage => ({
+  ...(hasBandwidth
     ? { bandwidth: d.bandwidth === '' ? null : Math.round(Number(d.bandwidth) * MB) }
     : {}),
   parallel: d.parallel === '' ? null : Number(d.parallel),

@@ -1,7 +1,7 @@
 import type { Backup, Cluster, Schedule } from '~/api/schema';
 import { restorable } from '~/features/backups';
 
-/** Whose backups can go to a storage: a cluster or a group, with those of its schedules that do not use it yet. */
+/** A cluster or a group (not a person) that could start to use a storage, with those of its schedules that do not use it yet. */
 export interface User {
   kind: 'clusters' | 'groups';
   name: string;
@@ -22,7 +22,7 @@ export function usersOf(storage: string, all: readonly Schedule[]): User[] {
   );
 }
 
-/** Each copy is an operation of its own. */
+/** The most existing backups that are copied when a storage is put to use. It is limited because each copy is an operation of its own. */
 export const MOST_COPIES = 100;
 
 /** Good backups of some clusters that have no copy in a storage, the newest first. */

@@ -7,7 +7,7 @@ export interface Period<R extends string = string> {
   until?: string;
 }
 
-/** As the API takes it. The server counts back from its own clock. */
+/** Returns the period as query parameters of the API. The server counts a `range` back from its own clock. */
 export function periodQuery({ range, since, until }: Period): { since?: string; until?: string } {
   if (since) return { since, until };
   return range ? { since: `${range} ago` } : {};
@@ -20,7 +20,7 @@ export function readPeriod(
   now: number,
 ): { since: string; until?: string } | { field: 'from' | 'to'; fault: string } {
   const [start, end] = [parse(from), parse(to)];
-  // A year that is still being typed is a valid date too.
+  // A year that is still being typed, such as 0020, is a valid date too, so times before 1970 are refused.
   if (start === undefined || start < 0 || start >= now)
     return { field: 'from', fault: 'Enter a time in the past.' };
   if (end !== undefined && end <= start)

@@ -4,16 +4,19 @@ import { useSyncExternalStore } from 'react';
 export interface Preferences {
   compact: boolean;
   hour12: boolean;
+  /** Whether keyboard shortcuts without a modifier key are on. */
   singleKeys: boolean;
+  /** Whether the terminal is in its mode for screen readers. */
   screenReader: boolean;
   /** Columns left out, by table. */
   hidden: Record<string, string[]>;
+  /** The project that was open last. */
   project: string | null;
   /** The projects whose checklist for production the user has opened. */
   checklistOpenIn: string[];
 }
 
-// The list of all backups has a column for the cluster, and no room for the duration on a laptop's screen.
+// The list of all backups has a column for the cluster, so its duration (`took`) is hidden to fit a laptop's screen.
 const defaults: Preferences = {
   compact: false,
   hour12: false,
@@ -46,7 +49,7 @@ export function prefer(change: Partial<Preferences>) {
   try {
     localStorage.setItem(KEY, JSON.stringify(current));
   } catch {
-    // A browser that keeps nothing forgets it with the page.
+    // If the browser refuses to store it, the change lasts until the page is loaded again.
   }
   for (const tell of listeners) tell();
 }

@@ -8,7 +8,7 @@ function write() {
   document.title = `${trouble ? '(!) ' : ''}${[...parts, 'Mainstay'].join(' · ')}`;
 }
 
-/** The document's title mirrors the breadcrumbs, the nearest first, and is told when the page changes. */
+/** Sets the document's title to the breadcrumbs, the nearest first. A changed title is announced to screen readers. */
 export function useTitle(...now: string[]) {
   const text = now.join('\n');
   useEffect(() => {
@@ -19,7 +19,7 @@ export function useTitle(...now: string[]) {
   }, [text]);
 }
 
-/** While something is bad the tab says so. */
+/** Sets whether the title begins with "(!)", which shows on the browser's tab that a cluster of the project has a bad status. */
 export function setTrouble(now: boolean) {
   if (now === trouble) return;
   trouble = now;

@@ -34,7 +34,8 @@ impl SourceAccess {
         [rights::checks(plan), self.mappings.checks(plan), self.jobs.checks(node, plan)].concat()
     }
 
-    /// It can be repeated with what the source has later.
+    /// Gives the cluster the rights and user mappings, and records the jobs, which start when the
+    /// migration ends. A live migration may call this again at the cutover, with newer values.
     pub async fn copy(&self, node: &Node) -> Result<()> {
         rights::apply(node, &self.plan).await?;
         self.mappings.copy(node, &self.plan).await?;

@@ -86,7 +86,7 @@ pub(super) async fn check_is_empty(node: &Node) -> Result<MigrationCheck> {
 /// Removes what an earlier attempt has left, and makes the database ready for the copy.
 pub(super) async fn prepare(node: &Node) -> Result<()> {
     clear(node).await?;
-    // The user needs the right to set `session_replication_role`.
+    // Among other rights, this grants the user the right to set `session_replication_role`.
     monitoring::repair(node).await?;
     let Some(name) = &node.migration.database else { return record_original(node).await };
     let admin = connect_admin(node).await?;
@@ -104,7 +104,8 @@ pub(super) async fn prepare(node: &Node) -> Result<()> {
     }
     record_original(node).await?;
     lock(node, name).await?;
-    // Clients could use the database after the check. From here on, a failure empties it.
+    // Clients could write between the first check and the lock, so the check is repeated. Once the
+    // database is claimed, a failure empties it.
     let check = check_is_empty(node).await?;
     if let Some(fix) = check.fix {
         let message = format!("{}; {fix}", check.detail);

@@ -51,7 +51,8 @@ pub(super) async fn checks(node: &Node, source: &mut PsqlSession) -> Result<Vec<
     let admin = connect_without_options(node).await?;
     let mut in_cluster: BTreeMap<String, String> =
         query_json(&admin, VALUES, "reading the settings").await?;
-    // What the source has stored is copied, and what the cluster has stored was chosen for it.
+    // Settings that are stored for the database or its roles are not compared: those of the source
+    // are copied, and those of the cluster were chosen for it.
     for (_, name) in settings::read_source(node, source).await?.into_keys() {
         in_cluster.remove(&name.to_lowercase());
     }

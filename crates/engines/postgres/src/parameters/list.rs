@@ -1,4 +1,6 @@
-//! The list of parameters, with the server's own defaults, which differ between versions.
+//! The list of parameters, with the server's own defaults, which differ between versions. The
+//! exceptions are Mainstay's `DISK_DEFAULTS`, and `pg_stat_statements.track`, which is `none`
+//! because its library is loaded only on request.
 
 use mainstay_engine_support::Row;
 use mainstay_model::engine::{ParameterKind, ParameterUnit};

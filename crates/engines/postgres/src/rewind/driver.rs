@@ -136,7 +136,8 @@ impl RewindPlan for PgRewindPlan {
             }
         }
         server.remove_configuration().await?;
-        // `pg_rewind` copies these files only if they are missing.
+        // `pg_rewind` copies `PG_VERSION` only if it is missing. Deleting each one makes it replace
+        // a damaged one too.
         for database in files::read_dir(into.join("base"))? {
             remove_file(&database?.path().join("PG_VERSION")).await?;
         }

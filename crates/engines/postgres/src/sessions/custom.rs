@@ -1,6 +1,7 @@
-//! Finds the names of custom parameters (`SET app.tenant = …`). The server has no list of them, and
-//! a session that lost one could see other rows. So every name that the session or its database
-//! sets or reads is collected, as an extra name does no harm.
+//! Finds the names of custom parameters (`SET app.tenant = …`), so that their values move with a
+//! session when the gateway moves it to a new primary. The server has no list of them, and a
+//! session that lost one could see other rows. So every name that the session or its database sets
+//! or reads is collected, as an extra name does no harm.
 
 use std::collections::BTreeSet;
 

@@ -98,6 +98,7 @@ async fn describe(
         }
         (Phase::Leaving, _) => {
             let home = all_hosts.iter().find(|host| host.id == record.home);
+            // Only the host that leads now has no `member`. If that is the home, it keeps leading.
             view.moves_to = home.filter(|host| host.member.is_some()).map(|host| host.name.clone());
             let host = view.moves_to.as_ref().unwrap_or(&view.leader);
             (
@@ -160,8 +161,9 @@ pub(crate) async fn node_facts(
             Some(id) => lease::is_standby_connected(&mut *app.store.read().await?, id).await?,
             None => true,
         };
-        // The store may not have the latest takeover yet.
-        let is_in_takeover = key
+        // The store may not have the latest takeover yet. So that no node is reported as out of
+        // date for that, the key's primary counts as a candidate, and during a takeover all do.
+        let counts_as_candidate = key
             .as_ref()
             .is_some_and(|key| key.last_primary == node.id || key.phase != LeaderPhase::Open);
         all.push(NodeFacts {
@@ -172,7 +174,7 @@ pub(crate) async fn node_facts(
             is_primary: topology.is_primary(node),
             is_fenced: node.is_fenced(),
             is_broken: is_reachable && (has_bad_data || stopped.contains(&node.id)),
-            is_candidate: is_in_takeover
+            is_candidate: counts_as_candidate
                 || key.as_ref().is_some_and(|key| key.candidates.contains(&node.id)),
             can_lead,
         });

@@ -1,5 +1,6 @@
 //! Gathers the facts of clusters from the cluster cache, from memory and from a few queries for all
-//! of them. Only a masked copy with a replication user has its primary asked.
+//! of them. No node is called, except the primary of a masked copy that has a replication user:
+//! [`upgrade::gather`] asks it whether that user is safe.
 //!
 //! Facts are the input of the doctor's checks: plain data that is read once, so that the checks
 //! themselves do no I/O.
