@@ -1,4 +1,4 @@
-//! Parsing of URLs, query strings and JSON bodies.
+//! Parses and checks query strings and JSON bodies, and hides a body's secrets for the audit log.
 
 use crate::Endpoint;
 use axum::{

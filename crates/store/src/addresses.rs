@@ -1,4 +1,7 @@
 //! Allocates the host numbers of the installation's loopback blocks, and records their owners.
+//!
+//! A host number stands for one loopback address, not for a machine. Its owner is a node or an
+//! endpoint of a cluster.
 
 use crate::{error::error, query::Query};
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result};

@@ -4,7 +4,7 @@ import { useEffect, useSyncExternalStore } from 'react';
 export const [paletteStore, palette] = createSpotlight();
 export const openPalette = () => palette.open();
 
-/** What can be done with the object in view: its page says so, and the palette lists it. */
+/** An action on the object that the current page shows. The page offers it, and the command palette lists it. */
 export interface Command {
   id: string;
   label: string;
@@ -19,7 +19,7 @@ const listeners = new Set<() => void>();
 
 function set(next: readonly Command[]) {
   commands = next;
-  for (const tell of listeners) tell();
+  for (const listener of listeners) listener();
 }
 
 function subscribe(listener: () => void) {
@@ -29,13 +29,13 @@ function subscribe(listener: () => void) {
 
 export const usePageCommands = () => useSyncExternalStore(subscribe, () => commands);
 
-/** Offers commands while the page is there. They open dialogs, they never act. */
+/** Offers commands in the palette while the calling page is mounted. */
 export function useCommands(offered: readonly Command[]) {
   const key = offered.map((c) => `${c.id} ${c.label}`).join('\n');
   useEffect(() => {
     set(offered);
     return () => set([]);
-    // What is offered is what its names say.
+    // The commands are replaced only when an ID or a label changes, not at each render.
     // oxlint-disable-next-line react/exhaustive-deps
   }, [key]);
 }

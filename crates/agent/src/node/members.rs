@@ -1,8 +1,9 @@
-//! Performs the verbs for nodes of multi-primary clusters: bootstrapping a cluster, joining it, and
-//! checking that a node may stop.
+//! Performs the verbs for nodes of multi-primary clusters: bootstrapping a cluster, joining it,
+//! checking that a node may stop, and moving its data and jobs to the other nodes. `seed_locally`
+//! also prepares new replicas and new nodes of shards.
 //!
-//! Only the plan of such a node has `peers`. An engine's `bootstrap()` is `None` if its nodes vote:
-//! they then find the newest data by themselves after all of them were down.
+//! Only the plan of a multi-primary node has `peers`. An engine's `bootstrap()` is `None` if its
+//! nodes vote: they then find the newest data by themselves after all of them were down.
 
 use crate::{
     agent::{Agent, CallContext},

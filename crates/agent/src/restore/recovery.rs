@@ -1,4 +1,5 @@
 //! Lists the backups in a storage with nothing but a recovery key, after everything else was lost.
+//! It also adds this installation's keys to a repository, tests a key, and exports one.
 //!
 //! Others may have write access to the storage, and may have had a key. So a backup is offered only
 //! if its label matches its location and contains only what Mainstay would write. Any other backup

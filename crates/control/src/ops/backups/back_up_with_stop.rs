@@ -67,6 +67,7 @@ impl Operation for BackUpWithStop {
             Effect::Prepare => {
                 back_up::check_clock(cx, state).await?;
                 remove_copies(cx, &topology).await?;
+                // With `true`, this also checks that each host has space for the copies.
                 cold::validate_and_measure(&cx.app, &topology, true).await.map(drop)
             }
             Effect::Hold => routes::set_mode(cx, &topology, &RoutingMode::HoldAndCut).await,
@@ -142,7 +143,8 @@ impl Operation for BackUpWithStop {
 async fn remove_copies(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     for node in &topology.nodes {
         match call_agent(cx, RemoveStoppedCopy { node: node.id.clone() }).await {
-            // The first host answers again soon, and then the step is repeated.
+            // A node without a `host` is on the control plane's host. That host answers again soon,
+            // so the error is returned, and the step is repeated.
             Err(e) if e.is_transient() && node.host.is_none() => return Err(e),
             Err(e) => tracing::warn!("the copy of {} for a backup is not deleted: {e}", node.name),
             Ok(_) => {}

@@ -1,6 +1,7 @@
 //! Point-in-time recovery: settings, state and recovery window of a cluster.
 //!
-//! The WAL archive is stored in parts, each of which covers a period.
+//! The WAL archive is stored in parts, each of which covers a period. [`delete_expired_wal`]
+//! deletes those that no restore needs any more.
 
 use crate::{
     App,
@@ -208,7 +209,9 @@ pub async fn resolve_config(
     Ok(Some(PitrConfig { storages: chosen, keep_days }))
 }
 
-/// If the request names no storages, the base backup may fail in the cluster's off-site storages.
+/// Plans to turn point-in-time recovery on or off, or to change its settings. If the request names
+/// no storages, the cluster's off-site storages are `optional`: the operation goes on even if the
+/// base backup fails in them.
 pub async fn set_point_in_time(
     call: Call,
     id: String,

@@ -85,6 +85,7 @@ impl Plan {
         // A preview with steps has its own warning about another operation, which may be over when
         // the request comes.
         let warns_of_lock = self.preview.has_operation();
+        // A missing `If-Match` header is no refusal either: only the real request must send it.
         let is_refusal = |e: &Error| {
             e.kind != ErrorKind::PreconditionRequired
                 && !(warns_of_lock && e.code == ErrorCode::OperationInProgress)

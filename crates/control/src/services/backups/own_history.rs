@@ -31,7 +31,8 @@ pub(crate) struct OwnHistory {
     pub valid_since: Option<Time>,
     /// The own backup that the last recovery has used.
     used_backup: Option<BackupId>,
-    /// The time of the last change that must go off-site at once, and ends no operation.
+    /// The time of the last change after which an own backup must go off-site at once, such as the
+    /// start of a cluster's new history. `self_backup_timing::last_urgent_change` reads it.
     pub urgent_at: Option<Time>,
 }
 

@@ -1,4 +1,4 @@
-//! Records how far the WAL archive could be replayed onto a backup, by a restore or a restore test.
+//! Records the gap if a restore or a restore test could not replay the WAL archive onto a backup.
 
 use crate::{
     App,
@@ -47,7 +47,8 @@ pub(crate) async fn record_gap<T>(
     let mut bases = store::backups::of_cluster(&mut tx, &base.cluster).await?;
     store::commit(tx).await?;
     app.signals.backup_alerts_due.notify_one();
-    // The base of a recovery may not be verified yet.
+    // A backup that a recovery has found in a storage may not be verified yet. It still counts for
+    // the advice below.
     bases.iter_mut().for_each(super::wal_catalogue::accept_unverified);
     let windows = pitr::recovery_windows(&bases, &parts);
     let advice = match windows.iter().rfind(|span| span.from <= until) {

@@ -1,4 +1,5 @@
-//! Compares the records with each storage four times a day, and when it has returned.
+//! Compares the records of backups and WAL archives with what each storage has, and replaces the
+//! copies that are missing. A storage is due four times a day, and when its health check improves.
 
 use crate::{
     App,
@@ -15,7 +16,8 @@ pub async fn all(app: &App) -> Result<()> {
         if !contents::is_comparable(row) || !comparison::is_due(app, &row.id).await? {
             continue;
         }
-        // A recovery or rehearsal searches the storages by itself.
+        // `is_attempt` is set while a recovery or a rehearsal works with this database. Those
+        // search the storages by themselves.
         if own_history::provenance(&mut *app.store.read().await?).await?.is_attempt {
             return Ok(());
         }
@@ -40,9 +42,12 @@ async fn compare_and_refill(app: &App, row: &StorageRow) -> Result<()> {
     if !findings.has_gaps() {
         return Ok(());
     }
-    // Nothing is written to a versioned bucket whose deletions can still be undone.
+    // Nothing is written to a broken storage. That includes a versioned bucket from which files of
+    // backups were deleted, as those deletions can still be undone.
     let may_write = location::accepts_new_backups(row)
         && !storages::is_broken(&storages::check(app, row).await?);
+    // `compare` has set an early next comparison because of the gaps. That time stays if
+    // `replace_missing` has work left, and otherwise the usual period applies.
     if may_write && contents::replace_missing(app, row, &findings).await? {
         return Ok(());
     }

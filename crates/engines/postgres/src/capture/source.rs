@@ -360,7 +360,8 @@ impl Capture {
     /// Returns the size of a file and its opener. A relation file is opened when it is read. The
     /// few files that the server replaces as a whole are opened now, so that size and content
     /// belong to the same file. With `unchanged`, the backup fails unless the file has the checksum
-    /// of that entry.
+    /// of that entry. Only a file that may vanish may also shrink while it is read, which is the
+    /// boolean argument of `FullFileReader::new`.
     fn size_and_opener(
         &self,
         backup_path: &Path,

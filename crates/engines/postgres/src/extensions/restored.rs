@@ -1,4 +1,5 @@
-//! Inspects the extensions of restored data, in its isolated instance.
+//! Inspects the extensions of restored data in its isolated instance, and adapts them to the new
+//! cluster and host. It also deletes the jobs of pg_cron from a masked copy.
 
 use super::{
     offered::{self, CRON},
@@ -46,6 +47,8 @@ pub(crate) async fn check(node: &Node, metadata: &BackupMetadata) -> Result<Vec<
         if edition::for_node(node).is_some() && names.iter().any(|name| name == "timescaledb") {
             timescale_jobs += count_timescale_jobs(&session).await?;
         }
+        // The database may be set to load pg_hint_plan, which fails every login if this host lacks
+        // the library. This statement corrects the setting.
         session.batch_execute(&load_hints_sql(node)).await.map_err(sql(ACTION))?;
         created.extend(names);
     }

@@ -72,8 +72,9 @@ impl Extractor for Postgres {
         if spec.name.is_some() {
             delegate::remove(target, database(target, spec), &spec.stage).await?;
         }
-        // The administrator's statements fire no event triggers, and may have created the table's
-        // schema.
+        // An event trigger normally grants read access to new objects. From version 17 on, the
+        // administrator's sessions turn event triggers off, and one of them may have created the
+        // table's schema. So the privileges are brought up to date here.
         privileges::ensure_or_warn(target).await;
         Ok(())
     }

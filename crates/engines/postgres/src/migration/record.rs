@@ -1,5 +1,8 @@
 //! Small files in which a migration keeps what it must undo or still do, across restarts of the
 //! agent.
+//!
+//! The target database is *opened* when the migration ends and clients may connect to it. A
+//! *further database* is one that a migration fills while the cluster serves its other databases.
 
 use mainstay_drivers::{
     Result,
@@ -15,7 +18,8 @@ use std::{io::ErrorKind, path::PathBuf};
 pub(super) enum Record {
     /// Exists if the migration has created its database.
     Created,
-    /// Exists if it has found a further database empty and locked it.
+    /// Exists if the migration has found a further database empty and locked it. Only then may a
+    /// failure empty that database.
     Claimed,
     /// The extensions that the database had before the migration.
     Extensions,
@@ -34,8 +38,8 @@ pub(super) enum Record {
 }
 
 impl Record {
-    /// Each database has its own files, and so has a scratch server, so that an abandoned migration
-    /// misleads no other.
+    /// Each database has its own files, so that an abandoned migration misleads no other. So has
+    /// the isolated server on which a trial loads the definitions before the migration.
     fn path(self, node: &Node) -> PathBuf {
         let prefix = if node.exposure == Exposure::Served { "migration" } else { "trial" };
         let database = node.migration.database.iter().flat_map(|name| name.bytes());

@@ -24,7 +24,8 @@ use redis::cmd;
 /// The flag with the snapshot's name. If it is empty, the server writes no snapshot when it stops.
 const FILE_NAME_FLAG: &str = "dbfilename";
 
-/// Returns the served node with the flags for its start.
+/// Returns the node with the flags for its start. It is not used for an isolated instance, which
+/// clients cannot reach.
 pub(super) fn with_startup_flags(node: &Node, role: NodeRole) -> Node {
     let limit = memory::memory_limit(&node.plan.settings);
     let mut flags = vec![];

@@ -20,11 +20,11 @@ export function RehearseCard({
   const [storage, setStorage] = useState<string>();
   const [text, setText] = useState('');
   const [fileError, setFileError] = useState<string>();
-  const look = useTryKey(project);
+  const keyTest = useTryKey(project);
   const chosen = storage ?? storages[0]?.name ?? '';
-  const said =
-    look.data && look.variables.key === text
-      ? keySays(look.data, look.variables.storage)
+  const result =
+    keyTest.data && keyTest.variables.key === text
+      ? keySays(keyTest.data, keyTest.variables.storage)
       : undefined;
   const enter = (key: string) => {
     setText(key);
@@ -35,7 +35,7 @@ export function RehearseCard({
       (key) => enter(key.trim()),
       () => setFileError('This is not a text file. Save it as UTF-8.'),
     );
-  const run = () => look.mutate({ key: text, storage: chosen });
+  const run = () => keyTest.mutate({ key: text, storage: chosen });
   return (
     <Card
       withBorder
@@ -75,7 +75,7 @@ export function RehearseCard({
           <ActButton
             needs="owner"
             variant="default"
-            loading={look.isPending}
+            loading={keyTest.isPending}
             blocked={
               (text.trim() === '' || !chosen) &&
               'Paste the recovery key, or choose the file that contains it.'
@@ -85,8 +85,8 @@ export function RehearseCard({
             Check a key
           </ActButton>
         </Group>
-        {said ? <Sentence tone={said.tone}>{said.text}</Sentence> : null}
-        <ActError error={look.error} />
+        {result ? <Sentence tone={result.tone}>{result.text}</Sentence> : null}
+        <ActError error={keyTest.error} />
       </Stack>
     </Card>
   );

@@ -12,7 +12,7 @@ import { Waiting } from '~/shared/ui/Skeletons';
 import { Time } from '~/shared/ui/Time';
 import { undoPlanQuery, useUndo } from '../queries';
 
-/** Puts the data back that stands aside since the restore, or since that was undone. */
+/** Undoes a restore by returning to the data that it replaced. For a restore that was undone, it redoes the restore. */
 export function UndoDialog({
   project,
   restore,
@@ -40,6 +40,7 @@ export function UndoDialog({
       error={act.error}
       blocked={error ? error.message : data ? undefined : 'Checking what will change…'}
       onConfirm={() =>
+        // `tag` is the restore's ETag. The server answers 412 if the restore has changed since the plan was loaded.
         act.mutate(
           { key, tag: data?.tag },
           { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) },

@@ -134,7 +134,8 @@ async fn needed_nodes<'a>(app: &App, topology: &'a Topology) -> Result<Vec<&'a N
 }
 
 /// Starts the primary. If it is held back, or is broken and has a replica, the replicas are
-/// started, so that one of them can take over. The error is returned all the same.
+/// started, so that one of them can take over. The error is returned all the same. The agent holds
+/// a primary back if a replica has writes that the primary's files lack.
 async fn start_primary(
     cx: &StepContext<App>,
     topology: &Topology,
@@ -225,8 +226,8 @@ async fn open_endpoint(cx: &StepContext<App>, topology: &Topology) -> Result<()>
     store::commit(tx).await
 }
 
-/// Starts all replicas at once; one whose host does not answer is started when that is back. Where
-/// all nodes are primaries, one after the other joins.
+/// Starts all replicas at once; one whose host does not answer is started when that is back. If the
+/// engine has its own failover, the nodes are started one after the other.
 async fn start_replicas(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     if topology.cluster.has_own_failover() {
         // This includes the primary: where nodes vote, the others may have started without it.

@@ -1,7 +1,8 @@
 //! Accounts for the repositories that a storage has, and that the recovered database does not know.
 //!
 //! An edition is a numbered generation of the repositories in one location: each change of the
-//! encryption key begins the next one.
+//! encryption key begins the next one. *Mainstay's own backup* is the backup from which the
+//! database was recovered.
 
 use crate::{
     plan::backups::histories::provenance,
@@ -65,7 +66,8 @@ pub(super) async fn report_unknown(
             if *project != row.project || !is_latest || *edition <= row.edition {
                 continue;
             }
-            // The database also lacks a later edition that was retired.
+            // An edition is also missing from the database if a user has retired its storage. So
+            // one that can be read counts only if it has a backup from after Mainstay's own backup.
             let has_newer = match inspect(database, storages, row, repository).await {
                 Ok(Content::Backups { newest, .. }) => is_after_own_backup(newest),
                 Ok(Content::NoBackups | Content::OfOtherHistory) => false,
