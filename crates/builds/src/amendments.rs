@@ -4,9 +4,9 @@ use crate::cache::io_error;
 use mainstay_model::Result;
 use std::{fs, io::ErrorKind, path::Path};
 
-/// The files and their added lines. PostgreSQL before 18 reads control files only from its own
-/// directory. The script of `vector` only declares types and C functions, so database owners may
-/// run it.
+/// The files and their added lines. `trusted = true` lets database owners create the extension
+/// `vector`, whose script only declares types and C functions. The line must be in the build's own
+/// file, because PostgreSQL before 18 reads control files only from its own directory.
 const AMENDMENTS: [(&str, &str); 1] =
     [("usr/share/extension/vector.control", "\ntrusted = true\n")];
 

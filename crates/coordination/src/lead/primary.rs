@@ -4,7 +4,8 @@
 //! Its lease runs from the last confirmed renewal, or from the last round in which all *candidates*
 //! (the replicas that may take over) *promised* not to. Its *gate* lets clients through until the
 //! lease ends. All times are milliseconds of a monotonic clock, and `durable.led` is the epoch in
-//! which this node became the primary.
+//! which this node became the primary. It is `None` on a replica, and while the control plane
+//! decides the roles.
 
 use super::{
     Action, Engine, EngineAction, EngineObservation, FailoverMachine, OwnGate, RETRY_MS,
@@ -65,8 +66,8 @@ impl State {
         self.confirmed.is_some() && self.confirmed >= self.renewed_at
     }
 
-    /// Resets the state, except which replicas are caught up: that does not change when the leader
-    /// key takes or returns control.
+    /// Resets the state, except which replicas are caught up: that does not change when control
+    /// of the roles passes between the leader key and the control plane.
     pub fn reset(&mut self) {
         *self = State { caught_up: std::mem::take(&mut self.caught_up), ..State::default() };
     }
@@ -86,6 +87,8 @@ impl FailoverMachine {
             state.caught_up = CaughtUp::default();
             state.waits_for = None;
         }
+        // While the control plane decides the roles, the replicas that the engine waits for count
+        // as the candidates.
         let waited_for =
             state.waits_for.as_ref().filter(|_| self.durable.led.is_none()).map(|(nodes, _)| nodes);
         state.caught_up.record_probe(

@@ -203,7 +203,7 @@ async fn open_session(
 
 /// Connects and logs in, with a timeout.
 pub(super) async fn open(login: MySqlConnectOptions) -> sqlx::Result<Connection> {
-    // A server on this machine is reachable, so it can only be slow.
+    // A server on a local socket is never unreachable, only slow, so it gets the longer timeout.
     let limit = if login.get_socket().is_some() {
         mainstay_drivers::engine::PROBE_TIMEOUT
     } else {

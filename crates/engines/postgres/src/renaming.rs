@@ -18,9 +18,12 @@ const MAX_NAMED: usize = 10;
 
 /// Adds the schema `{old}` after `$user` in the search paths of the session's database: in those of
 /// the logins that act as the user, and in the `SET` clauses of functions. `$user` stays for
-/// `SET ROLE`, unless it would find a schema `{new}`. A second run changes nothing.
+/// `SET ROLE`, unless it would find a schema `{new}`. Functions that set the role `{old}` get the
+/// role `{new}`. A second run changes nothing.
 ///
-/// `FROM CURRENT` stores a list as it is written. No name is looked up while a user's path is set.
+/// Each new path is first set in the session, because `FROM CURRENT` stores the list as it is
+/// written. The administrator runs this, so the loop must not look up a name without its schema
+/// while a user's path is set.
 const ADAPT_DATABASE: &str = r#"
 DECLARE
     here oid := (SELECT oid FROM pg_database WHERE datname = current_database());

@@ -1,4 +1,5 @@
-//! Finds installed engines, and compares their versions.
+//! Finds installed engines, compares their versions, and builds the environment in which the
+//! programs of an unpacked package find their libraries.
 
 use crate::host_files;
 use mainstay_drivers::{

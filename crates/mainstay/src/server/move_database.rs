@@ -70,6 +70,8 @@ async fn copy<'a>(
             let term = app.now().micros() / 1000;
             let copied = database::copy_to_cluster(app, &target, term).await;
             target.close().await;
+            // After the restart, `role` finds the copy's term in this file, and so takes the lease
+            // at once.
             data_dir::write_secret(&term_file(data_dir), term.to_string().as_bytes())?;
             Ok((copied?, control_plane.with_database(Some(url), Some(cluster))?))
         }

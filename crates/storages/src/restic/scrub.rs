@@ -30,8 +30,8 @@ pub fn scrub(
     progress: &Progress,
     abandoned: Arc<AtomicBool>,
 ) -> Result<ScrubReport> {
-    // A check of the structure answers the report of new damage, so it clears that flag. The flag
-    // is set again if the check cannot finish.
+    // `has_new_damage` lists the repository in `newly_damaged` until a check of the structure has
+    // found the affected snapshots. So that check clears the flag, and sets it again on an error.
     let had_new_damage = depth == ScrubDepth::Structure
         && std::mem::take(&mut repo.state.damage.lock().has_new_damage);
     scrub_snapshots(repo, snapshot_ids, depth, progress, &JobTracker::new(progress, abandoned))

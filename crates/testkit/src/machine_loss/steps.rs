@@ -286,6 +286,7 @@ impl Walk<'_> {
         self.has_group = true;
         for index in [first, second] {
             self.clusters[index].is_member = true;
+            // For a member of a group, any off-site restore point will do, which `Time(0)` means.
             self.clusters[index].due_until = self.clusters[index].due_until.map(|_| Time(0));
         }
         self.change(second, &Change::BackUpGroup { other: name }).map(drop)

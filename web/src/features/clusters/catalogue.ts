@@ -80,7 +80,7 @@ export const isCommon = (engine: EngineEntry): boolean => COMMON.includes(engine
 
 const placeOf = (e: EngineEntry) => (isCommon(e) ? COMMON.indexOf(e.name) : COMMON.length);
 
-/** The common ones first and the experimental ones last. Within both, what cannot be chosen comes after the rest. */
+/** Sorts experimental engines last. In each of the two groups, engines that can be chosen come first; ties follow the order of `COMMON`. */
 export const ordered = (engines: readonly EngineEntry[]): EngineEntry[] =>
   engines.toSorted(
     (a, b) =>

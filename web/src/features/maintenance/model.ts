@@ -1,10 +1,10 @@
 import type { NodeSize } from '~/api/schema';
 import { isUnreadable } from '~/shared/lib/amounts';
 
-/** As plans count. */
+/** The sizes of plans are given in GB of 2^30 bytes. */
 export const GB = 2 ** 30;
 
-/** No plan can have this name. */
+/** The value of `plan` when the user enters the CPUs, memory and disk by hand. No real plan can have this name. */
 export const CUSTOM = '*';
 
 /** What the fields of a size hold. Memory and disk are in GB; what cannot be read is a string. */
@@ -20,7 +20,7 @@ export const NO_SIZE: SizeChoice = { plan: '', cpus: '', memory: '', disk: '' };
 export const isSizeUnreadable = ({ plan, memory, disk }: SizeChoice): boolean =>
   plan === CUSTOM && [memory, disk].some(isUnreadable);
 
-/** The request for it; nothing while nothing is chosen or an amount cannot be read. */
+/** Converts the fields to the size in a request. Returns `undefined` if nothing is chosen, or if an amount cannot be read. */
 export function sizeOf({ plan, cpus, memory, disk }: SizeChoice): NodeSize | undefined {
   if (plan !== CUSTOM) return plan ? { plan } : undefined;
   if (isSizeUnreadable({ plan, cpus, memory, disk })) return undefined;

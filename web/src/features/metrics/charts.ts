@@ -69,7 +69,7 @@ export function metricsOf(curves: Curves): Metric[] {
   );
 }
 
-/** Backups can be many, and would hide the lines. */
+/** Returns the events to mark in a chart. A backup gets only a small mark, because many labelled lines would hide the curves. */
 export const marksOf = (curves: Curves): Mark[] =>
   (curves.marks ?? []).map(({ at, kind }) => ({
     at: Date.parse(at) / 1000,

@@ -5,7 +5,7 @@ import { parse } from '~/shared/lib/time';
 
 const WEEK = 7 * 86_400_000;
 
-/** Whether it opens anything, and for how long. */
+/** Returns the word, tone and icon of a token's status. */
 export function tokenLook(
   t: Pick<Token, 'revoked_at' | 'expires_at' | 'suspended'>,
   now: number,
@@ -20,7 +20,7 @@ export function tokenLook(
     : { word: 'Valid', tone: 'good', icon: IconCircleCheck };
 }
 
-/** Those that open something first, the newest of them first. */
+/** Sorts tokens newest first, with the revoked and expired ones at the end. */
 export function inOrder(tokens: readonly Token[], now: number): Token[] {
   const dead = (t: Token) => Number(['Revoked', 'Expired'].includes(tokenLook(t, now).word));
   return tokens.toSorted((a, b) => dead(a) - dead(b) || b.created_at.localeCompare(a.created_at));

@@ -1,5 +1,6 @@
-//! Keeps the chunks that were fetched while the node served. Its file has no name, so no crash
-//! leaves it behind. A chunk is found by its hash, and is checked against it when it is read.
+//! Keeps the chunks of a backup that a delta restore fetches before it stops the node. The store's
+//! file has no name, so no crash leaves it behind. A chunk is found by its hash, and is checked
+//! against it when it is read.
 
 use super::patch::Patch;
 use aws_lc_rs::digest::{SHA256, digest};

@@ -1,4 +1,5 @@
-//! Schedules: create, change, pause and list them. A task starts the backups.
+//! Schedules: create, change, preview, pause, delete and list them, and give a new or restored
+//! cluster its first ones. A task starts the backups.
 //!
 //! After a change of the times, runs that were due by the old times are not made up for. Existing
 //! backups are not affected.
@@ -120,9 +121,11 @@ async fn assign_storages(
     store::clusters::update(tx, &row).await
 }
 
-/// Copies the schedules and assertions to a restored cluster. A copy's schedules are paused, so that
-/// it does not fill the storages. Any other cluster gets one that runs, as users often pause the
-/// original's after an accident. If the source was deleted or has no schedule, that is the default.
+/// Copies the schedules and assertions to a restored cluster. The schedules of a staging copy are
+/// paused, so that it does not fill the storages. Any other cluster must get backups: if all
+/// schedules of the source are paused, as is common after an accident, they run in the new cluster,
+/// and if the source has none, it gets the default one. If the source was deleted, even a staging
+/// copy gets only the default schedule.
 pub(crate) async fn copy_to_restored_cluster(
     app: &App,
     tx: &mut Tx,

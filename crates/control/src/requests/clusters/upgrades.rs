@@ -227,8 +227,8 @@ pub async fn upgrade(
     planned: CheckedUpgrade,
     rehearse: bool,
 ) -> Result<OperationId> {
-    // An upgrade by copy is not checked here but by its operation. If it starts in a maintenance
-    // window, users then see the refusal as a failed operation.
+    // An upgrade by copy without a rehearsal starts in a maintenance window. Only its operation
+    // checks for a loss of data, so that users see a refusal as a failed operation.
     if rehearse || matches!(planned.how, UpgradeMethod::Restart) {
         guard_stop(app, by, cluster).await?;
     }

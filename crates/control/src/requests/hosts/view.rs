@@ -1,5 +1,5 @@
-//! A host as the API shows it. The first host, which runs the control plane, has no `member`
-//! identity.
+//! A host as the API shows it, with an optional health check first, and the result of moving its
+//! nodes away. The first host, which runs the control plane, has no `member` identity.
 
 use crate::{
     App,
@@ -201,7 +201,8 @@ fn host_node((cluster, node): &(Cluster, Node)) -> dto::HostNode {
     }
 }
 
-/// Splits the results by cluster into the moves that have started and the refusals.
+/// Sorts the attempts to move nodes off a host, each with its cluster, into the operations that
+/// have started and the refusals.
 pub(super) async fn moves(
     app: &App,
     results: Vec<(Cluster, Result<OperationId>)>,

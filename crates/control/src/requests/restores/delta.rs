@@ -51,6 +51,8 @@ impl Overwrite {
                 "a limited token can read this copy, and its files would be overwritten before they are masked",
             ));
         }
+        // A backup with damaged pages always fails the checks. A failed backup with another copy
+        // may pass them, and may be tried only if the user gives up the current data.
         if damage::is_damaged(backup) || backup.may_have_intact_copy() && !self.skip_safety_backup {
             return Err(refused(
                 "this backup may fail the checks of a restore, after the current files were \

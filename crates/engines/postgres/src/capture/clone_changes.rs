@@ -4,7 +4,7 @@
 //! later change is recognised by the LSN of its page, and a later truncation from the WAL itself.
 //!
 //! A *piece* is the fixed-size part in which a backup stores a file. The *reference* is the earlier
-//! backup against which the clone is verified.
+//! backup against which the clone is verified. The *clone* is a reflink copy of a running server.
 
 use super::{
     BackupStart, PIECE_BYTES,

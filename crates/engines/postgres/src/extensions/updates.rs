@@ -70,8 +70,9 @@ pub(crate) async fn update_all(node: &Node) -> Result<Vec<String>> {
     Ok(warnings)
 }
 
-/// Updates data that is older than the node's build, such as a restored backup. While a patch can
-/// still be rolled back, the extensions must keep the old build's versions.
+/// Updates extensions that are older than the node's build, such as those of a restored backup. It
+/// does nothing for a node that runs on the machine's packages. While a patch can still be rolled
+/// back, the extensions must keep the old build's versions.
 pub(crate) async fn catch_up(node: &Node) -> Result<()> {
     if is_pinned(&node.plan.version) && !node.plan.is_updating {
         for warning in update_all(node).await? {

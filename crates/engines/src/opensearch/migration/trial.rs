@@ -22,7 +22,8 @@ use std::{
 };
 
 const CHECK: &str = "definitions";
-/// With a name in the path, equal faults have equal messages.
+/// The path gives every simulated template the same name. Equal faults then have equal error
+/// messages, by which [`Refusals`] groups them.
 const TEMPLATE_PATH: &str = "/_index_template/_simulate/mainstay-trial";
 const PIPELINE_PATH: &str = "/_ingest/pipeline/_simulate";
 /// A simulated index has one shard and no replica, for which these settings are invalid.

@@ -6,7 +6,7 @@ import { mayStartEmpty, protection } from '../model';
 import { useDialog } from './dialogContext';
 import { Section } from './Section';
 
-/** What interrupts or destroys; each says first what it does. */
+/** The "Danger zone" of a cluster: the buttons that resync, stop, start or delete it. Each button opens a dialog. */
 export function CareCard({ cluster: c }: { project: string; cluster: Cluster }) {
   const open = useDialog();
   return (

@@ -16,7 +16,10 @@ interface Props {
 
 const percent = (part: number) => `${part * 100}%`;
 
-/** The window on a line, its gaps hatched. Arrows go by the minute, with Shift by the hour, pages from backup to backup. */
+/**
+ * A time line on which the user chooses the point in time of a restore. It shows the recovery window, its gaps and the backups.
+ * `byKey` describes the keys that move the chosen time.
+ */
 export function MomentTimeline({ window: w, backups, at = w.to, onChoose }: Props) {
   const clock = useClock();
   const now = serverNow();

@@ -38,7 +38,10 @@ export function WithSso({ children, next, invitation }: Props) {
   );
 }
 
-/** For a page whose session has ended: it keeps its input, and hears of the sign-in from the other tab. */
+/**
+ * The button for single sign-on after a session has ended. The sign-in opens in a new tab, so that the current page keeps its input.
+ * The new tab tells this page when the user has signed in.
+ */
 export function SsoInNewTab() {
   const { data: offer } = useQuery(offerQuery);
   if (!offer?.name) return null;

@@ -18,8 +18,8 @@ interface Props {
 }
 
 /**
- * Names the clusters that do not use an off-site storage, with a button to change that. Existing clusters start using only the first one
- * by themselves.
+ * Names the clusters that do not use this off-site storage, with a button to change that. Only the first off-site storage of a project is
+ * added to existing clusters automatically.
  */
 export function UnusedBy({ project, storage, onUse }: Props & { onUse: () => void }) {
   const { data: clusters } = useQuery(clustersQuery(project));

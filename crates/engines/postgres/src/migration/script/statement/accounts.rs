@@ -103,6 +103,8 @@ impl Statement {
         if self.only_changes_owner() && self.starts_with_words("ALTER DATABASE") {
             return self.values(self.list_after("OWNER TO")).pop().map(AccountAction::OwnDatabase);
         }
+        // A new owner of one of these objects is no change of privileges: `Statement::action` has
+        // its own rules for all statements about them.
         let is_skipped = ["PUBLICATION", "SUBSCRIPTION", "TABLESPACE", "EVENT TRIGGER"]
             .iter()
             .any(|kind| self.name_index(kind).is_some());
