@@ -419,6 +419,7 @@ impl FailoverMachine {
         let key = self.key().filter(|key| !key.paused);
         let work = match (self.observation.engine, key) {
             (Engine::Primary, _) => return self.enforce_mode(members, now, actions),
+            // Only a primary waits for replicas, so the flag is left over from that role.
             (Engine::Replica { .. }, _) if self.durable.waits => {
                 self.durable.waits = false;
                 return;

@@ -32,6 +32,7 @@ pub(super) async fn add(session: &Session, args: Add) -> Outcome<()> {
             .await?,
         );
     } else {
+        // The order needs no `no_etcd` of its own, as the server applies that of the request to it.
         body.machine = provider::order(
             session,
             NewMachines { provider: args.provider, region: args.region, no_etcd: false },

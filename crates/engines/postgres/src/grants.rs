@@ -131,8 +131,9 @@ fn copy_search_paths_statement(owner: &str, user: &str) -> String {
 /// Returns the statements that revoke the memberships that the user must not have.
 ///
 /// Restored data may have a role of this name with other rights, of which the cluster's user is a
-/// member. As a member of a replication user, it could read the catalogues. A member of
-/// [`READ_DATA_ROLE`] keeps [`PG_READ_ALL_DATA`] until [`READ_DATA_ROLE`] has its grants.
+/// member. That membership is revoked for a replication user, through which the cluster's user
+/// could read the catalogues, and for an owner of all databases, for which it would be circular.
+/// A member of [`READ_DATA_ROLE`] keeps [`PG_READ_ALL_DATA`] until the former has its grants.
 async fn revoke_statements(
     session: &Session,
     user: &DbUser,

@@ -36,9 +36,10 @@ SELECT textsend(name) AS name, pages, CASE WHEN is_unlogged THEN NULL WHEN pages
 pub(super) struct DatabaseSurvey {
     /// The number of tables, under the key `tables.<database>`.
     pub tables: BTreeMap<String, u64>,
-    /// The known row estimates, under the key `live_rows.<database>.<schema>.<table>`, and the
-    /// number of `databases`, which a restore may raise. Earlier versions used the prefix `rows.`,
-    /// with 0 for an unknown number.
+    /// The backup's `estimates`: the known rows under the key
+    /// `live_rows.<database>.<schema>.<table>`, and the number of `databases`, which is no exact
+    /// count because a restore may raise it. Earlier versions used the prefix `rows.`, with 0 for
+    /// an unknown number.
     pub rows: BTreeMap<String, u64>,
     pub unlogged: Vec<UnloggedTable>,
     /// The objects that depend on the names of the cluster's user and database.

@@ -97,7 +97,8 @@ async fn is_second_login(session: &Session, role: &str) -> Result<Option<bool>> 
 }
 
 /// Revokes the second login from the cluster's user, which is made a member of the roles that it
-/// manages. Otherwise the user could not become a member of the cluster's user.
+/// manages. Memberships cannot be circular, so the second login's own user could otherwise not
+/// become a member of the cluster's user.
 async fn revoke_from_cluster_user(session: &Session, node: &Node, second: &str) -> Result<()> {
     const REVOKES: &str = "
         SELECT format(

@@ -30,8 +30,8 @@ impl Pump {
         Pump { tracker, to_node: PumpBuffer::new(), to_client: PumpBuffer::new() }
     }
 
-    /// Forwards bytes until the session ends. `last_mobility` is set only during a pause, and
-    /// forwarding then also stops when the mobility differs from it.
+    /// Forwards bytes until the session ends. `last_mobility` is set only while the session is
+    /// being paused for a switchover. Forwarding then also stops when the mobility differs from it.
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,

@@ -38,7 +38,8 @@ pub struct BorgRepoState {
     /// Keeps this process's runs from waiting for each other on Borg's own lock, which is for other
     /// processes.
     pub run_lock: Arc<RwLock<()>>,
-    /// The passphrases that have opened the repository, by the key of each handle.
+    /// The passphrases that have opened the repository, by `handle_key`: a hash of the key and of
+    /// the storage's credentials with which it was opened.
     pub passphrases: Mutex<HashMap<[u8; 32], CachedPassphrase>>,
     /// Whether the server is append-only, once that was tested.
     pub append_only: OnceCell<bool>,
@@ -207,7 +208,8 @@ impl Repo {
         work: impl FnOnce(&PipeSession) -> Result<T> + Send + 'static,
     ) -> Result<(T, ToolOutput)> {
         let verb = args[0].clone();
-        // A source can be read only once, so a repeatable run deals with an old lock first.
+        // This write cannot be retried, as its source can be read only once. So a run that does
+        // nothing but take the lock first clears one that a replaced Mainstay may have left.
         if !is_read_only_verb(&verb)
             && self.borg.takeovers.may_have_old_lock(&self.address, &self.url)
         {

@@ -4,7 +4,7 @@ import { count } from '~/shared/lib/bytes';
 import { asSentence } from '~/shared/lib/messages';
 import type { Tone } from '~/shared/lib/statuses';
 
-/** The command for an empty machine, with what reaches the storage; secrets are named by a file, never written. */
+/** Returns the `mainstay recover` command that reads this storage on an empty machine. It has no secrets: `FILE` stands for the key or kit. */
 export function recoverCommand(s: Storage): string {
   const base = `mainstay recover --key FILE`;
   if (s.kind === 'local' || s.kind === 'snapshot') return `${base} --from ${quoted(s.location)}`;
@@ -16,10 +16,13 @@ function quoted(text: string): string {
   return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 }
 
-/** Whether the backups in it are there when the machine is not. */
+/** Whether the storage is off-site, so that its backups survive the loss of this machine. */
 export const offMachine = (s: Storage): boolean => !isHere(s);
 
-/** What a key opened; good only when it opened all that it is for. Mainstay's own backups have a key that opens nothing else. */
+/**
+ * Describes the result of testing a recovery key on a storage. Each item of `found` is a repository. Mainstay's own backups have a separate
+ * key, so the result is good if the key opens either those or all other repositories.
+ */
 export function keySays(found: WhatIsThere, storage: string): { tone: Tone; text: string } {
   const unchecked = found.items.filter((f) => f.unchecked);
   if (unchecked.length > 0) {

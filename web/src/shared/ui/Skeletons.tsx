@@ -1,7 +1,7 @@
 import { useEffect, useState, type ReactNode } from 'react';
 import { Skeleton, Stack, Text } from '@mantine/core';
 
-/** Nothing flashes for what is quick; what is slow says so. */
+/** The placeholder while something loads. It stays hidden for 200 ms, so that a quick load does not flash, and adds a note after 5 s. */
 export function Waiting({ children }: { children?: ReactNode }) {
   const [phase, setPhase] = useState<'quick' | 'shown' | 'slow'>('quick');
   useEffect(() => {

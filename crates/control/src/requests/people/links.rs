@@ -62,7 +62,7 @@ fn new_link(app: &App, kind: LinkKind, seconds: i64, made_by: &str) -> OneTimeLi
     }
 }
 
-/// Returns a link that ends with the actor's rights.
+/// Returns a link that works only as long as the actor has the rights to create it.
 async fn new_link_by(
     app: &App,
     kind: LinkKind,

@@ -37,7 +37,7 @@ struct Ends {
     requested: Time,
 }
 
-/// Sets and renews the locks in each storage that has object lock, and gets Mainstay's own backups.
+/// Sets and renews the locks in those storages of Mainstay's own backups that have object lock.
 pub(crate) async fn renew_all(app: &App) -> Result<()> {
     let mut rows = self_backup::all_storages(app).await?;
     rows.retain(|row| can_lock(row) && location::accepts_new_backups(row));
@@ -49,6 +49,7 @@ pub(crate) async fn renew_all(app: &App) -> Result<()> {
 
 async fn renew(app: &App, row: &StorageRow) -> Result<()> {
     let newest = self_backup::load_status(app, row).await?.last;
+    // A backup without `repository` was made by an earlier version, and not for the recovery kit.
     let Some(newest) = newest.filter(|last| last.repository.is_some()) else { return Ok(()) };
     let now = app.now();
     let longest = object_locks::longest_end(&mut *app.store.read().await?).await?.unwrap_or(now);
@@ -84,7 +85,7 @@ async fn lock_own_backup(
         }
         _ => newest,
     };
-    // After a failure, only the pause decides when to try again.
+    // After a failure, a newer backup causes no attempt before the retry delay of `is_due` ends.
     let is_moved = locks.own_backup.as_ref() != Some(&chosen) && !has_failed;
     if !is_moved && !is_due(locks.own_lock.as_ref(), ends.needed, app.now()) {
         return Ok(());

@@ -4,7 +4,8 @@ use crate::{App, services::restores::replaced_data::ReplacedData};
 use mainstay_model::Result;
 use mainstay_store as store;
 
-/// Clusters that are in use are skipped until the next run.
+/// Deletes the expired data that restores have replaced. A cluster that an operation has locked is
+/// skipped until the next run.
 pub async fn after_restores(app: &App) -> Result<()> {
     let due = {
         let mut conn = app.store.read().await?;
@@ -16,7 +17,8 @@ pub async fn after_restores(app: &App) -> Result<()> {
     Ok(())
 }
 
-/// Also makes the next description of the host find packages that were upgraded.
+/// Like [`after_restores`], for upgrades. It also drops the cached description of the first host,
+/// so that engine packages that were upgraded there are noticed.
 pub async fn after_upgrades(app: &App) -> Result<()> {
     app.invalidate_description();
     let clusters = app.live_clusters().await?;

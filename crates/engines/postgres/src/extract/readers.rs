@@ -25,7 +25,8 @@ CASE WHEN c.relrowsecurity THEN ARRAY(
 )::text END";
 
 /// Selects the staged relations, each with the name of the live one. `$1` is the staging schema,
-/// and `$2` is the table's full name in the backup.
+/// and `$2` is the table's full name in the backup. The comment of a staging schema names the real
+/// schema of its tables, which is `home` here.
 const STAGED: &str = "
 SELECT c.oid, format(
     '%I.%I', home,

@@ -3,7 +3,7 @@ import { ALL, events, HEARTBEAT, PROBLEMS } from '../model';
 
 const SOME = 'some';
 
-/** A set of events that has a name, or a switch for each kind. */
+/** Chooses the events that a notification channel sends: one of the presets, or single events with a checkbox each. */
 export function EventsField({
   value,
   webhook,
@@ -59,7 +59,7 @@ export function EventsField({
                 const next = event.currentTarget.checked
                   ? [...value, e.value]
                   : value.filter((v) => v !== e.value);
-                // The last one stays: a notifier of nothing is switched off, not emptied.
+                // The last event cannot be unchecked. To send nothing, the user disables the channel.
                 if (next.length > 0) onChange(next);
               }}
             />

@@ -10,7 +10,7 @@ import { restorable } from '../model';
 import { commandsQuery } from '../queries';
 import classes from './Backups.module.css';
 
-/** The exact commands, for the day there is no Mainstay. */
+/** Shows the shell commands that restore each copy of a backup without Mainstay. */
 export function ByHand({ project, backup }: { project: string; backup: Backup }) {
   const query = useQuery({ ...commandsQuery(project, backup.id), enabled: restorable(backup) });
   if (!restorable(backup)) return null;

@@ -11,6 +11,8 @@ impl Loader<'_> {
     /// lets the trial go on after that. Statements that write rows are left out, but the first one
     /// for each table is prepared.
     pub(super) async fn try_out(&mut self, statement: &Statement) -> Result<(), Failure> {
+        // These control the transaction themselves. `CREATE EXTENSION` is among them because the
+        // loader may commit before it, which would end the savepoint.
         const WITHOUT_SAVEPOINT: [&str; 10] = [
             "BEGIN",
             "START",
