@@ -6,7 +6,7 @@ import { WithSso } from '~/features/sso';
 import { useTitle } from '~/shared/lib/title';
 import { Door } from './Door';
 
-/** After it: the page that was asked for. */
+/** The sign-in page. After the sign-in, it goes to `next`, the page that the user had asked for, or else to the start page. */
 export function SignIn() {
   useTitle('Sign in');
   const { next } = useSearch({ from: '/sign-in' });
@@ -16,10 +16,10 @@ export function SignIn() {
     if (next) router.history.push(next);
     else void navigate({ to: '/' });
   };
-  // Signed in in another tab is signed in here.
-  const elsewhere = useEffectEvent(done);
+  // The tabs of a browser share one session, so a sign-in in another tab leaves this page too.
+  const onSignInElsewhere = useEffectEvent(done);
   useEffect(() => {
-    return onSessionChange((what) => what === 'in' && elsewhere());
+    return onSessionChange((what) => what === 'in' && onSignInElsewhere());
   }, []);
   return (
     <Door title="Sign in">

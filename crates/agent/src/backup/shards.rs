@@ -118,6 +118,7 @@ struct ShardCapture {
 
 impl ShardCapture {
     /// Queues the shard's directory and its first entry, and opens that entry if it is a file.
+    /// Opening waits until the shard has passed the barrier, so a failure there is reported here.
     fn begin(&mut self, mtime: Time) -> Result<()> {
         self.prefetched.push_back(SourceEntry {
             path: PathBuf::new(),

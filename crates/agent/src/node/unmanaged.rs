@@ -71,8 +71,9 @@ impl Agent {
         })
     }
 
-    /// Ends the failover of the cluster's node here, which may be a primary without a lease, and
-    /// opens that node. No client of this host reaches the cluster afterwards.
+    /// Ends the failover of the cluster's node here, which may be a primary without a lease. It
+    /// then starts that node, and returns its address and login. The cluster's endpoints on this
+    /// host are closed.
     pub(crate) async fn detach_node_locally(
         &self,
         verb: DetachNodeLocally,

@@ -87,6 +87,7 @@ impl Agent {
             warnings.extend(upgrades.obstacles(&node, &upgraded).await?);
         } else if let Some(warning) = self.one_way_warning(&verb.plan, &version).await? {
             warnings.push(warning);
+            // `can_downgrade: false` tells the control plane that this restart cannot be undone.
             minor =
                 Some(MinorUpgradePlan { level: None, can_downgrade: false, has_old_version: true });
         }
@@ -121,6 +122,7 @@ impl Agent {
             build_ids(&found.version) == build_ids(from)
                 && engine.info().is_data_compatible(from, &found.version)
         };
+        // `Duration::ZERO` bypasses the cache of installed versions.
         let newest =
             self.installed_versions(engine, Duration::ZERO).await.into_iter().find(is_successor);
         let to = match (&verb.version, newest) {

@@ -1,4 +1,7 @@
 //! The rows of the table of routes with which people sign in and manage accounts.
+//!
+//! `table.rs` explains the syntax of a row. `discreet` keeps a request's body out of the audit log,
+//! `silent` keeps the whole request out of it, and `dry` accepts `?dry_run=true`.
 
 /// Calls a macro with these rows, followed by the others.
 #[macro_export]

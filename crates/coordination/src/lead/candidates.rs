@@ -5,6 +5,10 @@
 //! replication off, changes the key first and the engine second. Removing a candidate, or turning
 //! it on, changes the engine first, and the key only once a remaining replica has all earlier
 //! writes.
+//!
+//! The primary is *unguarded* if a write can be acknowledged without any candidate.
+//! `durable.grants` lists the replicas that may acknowledge writes, for engines whose replicas need
+//! a permission for that.
 
 use super::{Action, EngineAction, EngineObservation, FailoverMachine};
 use mainstay_model::{
@@ -28,7 +32,8 @@ pub(super) struct CaughtUp {
 
 impl CaughtUp {
     /// Records which replicas are caught up: those that have what the primary had at the previous
-    /// probe. A candidate only needs to make progress.
+    /// probe. A candidate only needs to make progress. A connected replica whose position is
+    /// unknown counts as caught up.
     pub fn record_probe(
         &mut self,
         before: &EngineObservation,

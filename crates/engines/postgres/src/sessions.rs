@@ -158,6 +158,7 @@ impl Session {
     /// Consumes the bytes of at most one message of the client. It scans SQL for custom parameters,
     /// and records the message once it is complete.
     fn read_request(&mut self, bytes: &mut &[u8]) -> Result<(), PinReason> {
+        // A client's messages begin with a tag only after its startup message.
         let fragment = self.requests.take(bytes, !self.login.startup.is_empty())?;
         let tag = self.requests.tag;
         let (body, is_cut) = &mut self.request;
@@ -255,6 +256,7 @@ impl Session {
             *bytes = bytes.strip_prefix(b"N").ok_or(UNKNOWN_PROTOCOL)?;
             return Ok(());
         }
+        // `true`: every message of the server begins with a tag.
         let fragment = self.responses.take(bytes, true)?;
         if matches!(
             self.responses.tag,

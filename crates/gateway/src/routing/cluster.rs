@@ -39,8 +39,8 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// How long `set` waits for sessions to end. They end at their next poll, so only a badly
-/// overloaded machine takes this long.
+/// How long [`Cluster::wait_for_old_sessions`] waits for sessions to end. They end at their next
+/// poll, so only a badly overloaded machine takes this long.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Cluster {

@@ -1,6 +1,8 @@
 //! Freezes the processes of a primary whose gate has closed. This is needed because a local client
 //! can bypass the gate at the node's own address, and the agent that would stop the node may hang.
 //! A node whose lease is renewed after all continues without a crash.
+//!
+//! A *gate* lets connections to a primary through until its lease ends: see `transport::gates`.
 
 use procfs::{
     net::TcpState,

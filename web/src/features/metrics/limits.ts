@@ -1,7 +1,7 @@
 import type { Cluster, NodeLimit } from '~/api/schema';
 import { ownPlan } from './capacity';
 
-/** A limit of the primary. Of several primaries, the one that is nearest to it counts. */
+/** Returns the primary's limit with this name. With several primaries, it is that of the one that has used the largest share of it. */
 function limitOf(nodes: Cluster['nodes'], name: NodeLimit['name']): NodeLimit | undefined {
   const limits = nodes.filter((n) => n.role === 'primary').flatMap((n) => n.limits ?? []);
   return limits
@@ -9,7 +9,7 @@ function limitOf(nodes: Cluster['nodes'], name: NodeLimit['name']): NodeLimit | 
     .toSorted((a, b) => b.used / b.max - a.used / a.max)[0];
 }
 
-/** The amount that the plans of all these nodes have in common. */
+/** Returns the amount in the nodes' plans, or `undefined` unless it is the same for all of them. */
 function planned(
   nodes: Cluster['nodes'],
   amount: 'cpus' | 'memory_bytes' | 'storage_bytes',
@@ -18,7 +18,10 @@ function planned(
   return new Set(amounts).size === 1 ? amounts[0] : undefined;
 }
 
-/** The limit that the chart of a metric draws as a line. An engine with a memory limit has its data in memory. */
+/**
+ * Returns the limit that the chart of a metric draws as a line. An engine that reports a memory limit keeps its data in memory, so the size
+ * of its data is compared with that limit instead of the plan's disk.
+ */
 export function limitLine(nodes: Cluster['nodes'], metric: string): number | undefined {
   if (metric === 'connections') return limitOf(nodes, 'connections')?.max;
   if (metric === 'cpus' || metric === 'memory_bytes') return planned(nodes, metric);

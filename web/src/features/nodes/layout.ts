@@ -2,7 +2,7 @@ import type { Node } from '~/api/schema';
 import { receiver } from '~/shared/lib/nodes';
 
 export const BOX = { w: 208, h: 60, gap: 32 };
-/** A host's frame around its nodes; its name stands in the foot. */
+/** The frame around the nodes of a host, in px. `foot` is the space below the nodes, which shows the host's name. */
 export const FRAME = { pad: 8, foot: 28 };
 const ROW = BOX.h + 88;
 const COLUMN = BOX.w + BOX.gap;
@@ -21,7 +21,10 @@ export interface Frame {
   height: number;
 }
 
-/** The node that receives writes on top, the others below, side by side by host; on a phone one below the other. */
+/**
+ * Computes the positions of the nodes and of their hosts' frames in the topology diagram. The node that receives writes is on top. The
+ * others are below it, grouped by host: side by side, or in one column on a `small` screen.
+ */
 export function layout(
   nodes: readonly Node[],
   small: boolean,
@@ -43,7 +46,8 @@ export function layout(
     if (small) row += there.length;
     else column += columns;
   }
-  // Above the others of its host, so that one frame holds them; alone on its host, above all.
+  // The top node is centered above the other nodes of its host, so that one frame holds them. If it is alone on its host, it is centered
+  // above all nodes.
   const own = below.filter((p) => p.node.host === first?.host);
   const x = (left + Math.max(left, ...(own.length > 0 ? own : below).map((p) => p.x))) / 2;
   const placed = first ? [{ node: first, x, y: top }, ...below] : below;

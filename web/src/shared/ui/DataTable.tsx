@@ -80,7 +80,7 @@ export function DataTable<T>(props: Props<T>) {
       : undefined;
   });
   return (
-    // The keys walk the rows, which take the focus one by one.
+    // This element needs no role: it only handles the events of the rows, which get the keyboard focus themselves.
     // oxlint-disable-next-line jsx-a11y/no-static-element-interactions
     <div
       ref={place}
@@ -346,7 +346,7 @@ function Cards<T>({ caption, rows, id, name, menu, onOpen, card }: Props<T>) {
       {rowPieces.map((piece) => (
         <CardPiece key={piece.start} piece={piece} whole={whole} rowHeight={78}>
           {(row, place) => (
-            // The name inside is the link; the click on the rest is a convenience for fingers.
+            // Keyboard users open a card with the link on its name. A click anywhere else on the card is for touch screens.
             // oxlint-disable-next-line jsx-a11y/click-events-have-key-events, jsx-a11y/no-noninteractive-element-interactions
             <div
               key={id(row)}

@@ -41,6 +41,7 @@ async fn has_objects(app: &App, engine: &str) -> Result<bool> {
 async fn read(app: &App, topology: &Topology) {
     let cluster = &topology.cluster;
     let started_at = app.now();
+    // The empty filter matches all names.
     let found = objects::read(app, topology, "").await;
     if let Err(e) = &found {
         tracing::debug!("the objects of cluster {} are unknown: {}", cluster.name, e.message);

@@ -88,7 +88,8 @@ impl S3 {
         content: &[Bytes],
         hash: Option<String>,
     ) -> Result<PutOutcome> {
-        // Some servers accept the condition and ignore it.
+        // Some servers accept `If-None-Match` and ignore it. So a repository's `config` file, which
+        // must not be overwritten, is looked up first.
         if is_config(key) && self.head(key).await?.is_some() {
             return Ok(PutOutcome::AlreadyExists);
         }

@@ -1,13 +1,13 @@
 import type { Cluster, ConsoleEnded, ConsoleOpened } from '~/api/schema';
 import { receiver } from '~/shared/lib/nodes';
 
-/** How a terminal ended: as the server says, or without a word of it. */
+/** Why a console ended. The code is the server's, or `refused` if it did not open the console, or `lost` if the connection failed. */
 export interface Ended {
   code: ConsoleEnded['code'] | 'refused' | 'lost';
   reason: string;
 }
 
-/** The node that a terminal is opened on where none is named: writes go there. */
+/** Returns the node for a console: the one with the name or ID `named`, or else the one that gets writes, or else the first. */
 export function nodeOf(
   cluster: Pick<Cluster, 'nodes'>,
   named?: string,
@@ -16,7 +16,7 @@ export function nodeOf(
   return found ?? receiver(cluster.nodes) ?? cluster.nodes[0];
 }
 
-/** Why none can be opened there now. */
+/** Returns why no console can be opened on this node now, or `undefined` if one can. */
 export function blocked(
   cluster: Pick<Cluster, 'name' | 'status'>,
   node: Cluster['nodes'][number] | undefined,
@@ -29,7 +29,7 @@ export function blocked(
   return undefined;
 }
 
-const own: Record<string, string> = {
+const sentences: Record<string, string> = {
   closed: 'Session ended.',
   idle: 'Session ended after 15 min without input.',
   not_allowed: 'Session ended: you are no longer signed in or no longer have the required role.',
@@ -38,11 +38,11 @@ const own: Record<string, string> = {
   too_large: 'Session ended: the statement was too long.',
 };
 
-/** One sentence that says why. */
+/** Returns the sentence that tells the user why the console ended. */
 export function endSentence(ended: Ended): string {
-  const known = own[ended.code];
+  const known = sentences[ended.code];
   if (known) return known;
-  // A name stays as it is, at the beginning of a sentence too.
+  // This reason may begin with a name, which must not be capitalized, so it gets a prefix.
   if (ended.code === 'node_gone') return `Session ended: ${ended.reason.replace(/\.$/, '')}.`;
   const reason = ended.reason.charAt(0).toUpperCase() + ended.reason.slice(1);
   return /[.!?]$/.test(reason) ? reason : `${reason}.`;

@@ -1,6 +1,7 @@
 //! Tells whether a thief with this machine's keys could destroy a project's backups.
 //!
-//! This is no finding, as many storages cannot lock anything. A lock that fails raises an alert.
+//! `mainstay doctor` does not count the result among its findings, as many storages cannot lock
+//! anything. A lock that fails raises an alert.
 
 use crate::{
     Actor, App,
@@ -108,6 +109,8 @@ async fn has_locked_backup(app: &App, cluster: &Cluster, rows: &[StorageRow]) ->
     Ok(false)
 }
 
+/// Whether a backup of Mainstay's own database is locked in any storage: the newest one, or the one
+/// with the long lock, which lasts as long as the locks of all backups there.
 async fn is_own_backup_locked(app: &App) -> Result<bool> {
     for row in self_backup::all_storages(app).await?.iter().filter(|row| can_lock(row)) {
         let newest_until = self_backup::load_status(app, row).await?.locked_until;
