@@ -100,7 +100,8 @@ impl Cache {
         TempDir::with_prefix_in(PARTIAL_PREFIX, &self.dir).map_err(|e| io_error(&self.dir, e))
     }
 
-    /// The date of the newest index that was seen of each APT repository.
+    /// The date of the newest index that was seen of each APT repository. An index that is older
+    /// than that is refused when it is downloaded.
     pub(crate) fn index_dates(&self) -> BTreeMap<String, Time> {
         let json = fs::read(self.dir.join(INDEX_DATES_FILE)).unwrap_or_default();
         serde_json::from_slice(&json).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! The bundled SQLite answers frequent queries without reading whole tables.
+//! Tests that the bundled SQLite answers frequent queries without reading whole tables.
 
 use crate::{Sealer, Store, alerts, backups, overviews, sqlite_url};
 use sqlx::{AssertSqlSafe, Row};
@@ -51,5 +51,6 @@ async fn open_alerts_come_from_a_partial_index() {
 async fn overviews_scan_only_their_page() {
     let steps = plan(&overviews::sql(1..2)).await;
     let mut scans = steps.iter().filter_map(|step| step.strip_prefix("SCAN "));
+    // `p` and `g` are the query's aliases for the requested clusters and their last good backups.
     assert!(scans.all(|table| ["p", "g", "CONSTANT ROW"].contains(&table)), "{steps:#?}");
 }

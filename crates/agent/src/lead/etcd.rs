@@ -63,8 +63,8 @@ impl Agent {
                 .ensure_running(&id, &self.etcd_spec(&setup, revocation_list)?)
                 .await?
                 .pid;
-            if let Some(leader) = pid.and_then(rustix::process::Pid::from_raw) {
-                mainstay_drivers::priority::favour_session(leader);
+            if let Some(etcd_pid) = pid.and_then(rustix::process::Pid::from_raw) {
+                mainstay_drivers::priority::favour_session(etcd_pid);
             }
         }
         Ok(())

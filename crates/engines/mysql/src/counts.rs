@@ -31,8 +31,8 @@ pub(super) async fn count_tables(session: &mut Session) -> Result<Counts> {
     read_counts(session, TABLE_COUNTS).await
 }
 
-/// Records the counts at the end of a backup. Those of tables are exact only if they equal
-/// `tables_before`.
+/// Records the counts and the MEMORY tables at the end of a backup. A restore must find the same
+/// numbers of tables, unless those have changed during the backup, which `tables_before` shows.
 pub(super) async fn record(
     session: &mut Session,
     tables_before: &Counts,

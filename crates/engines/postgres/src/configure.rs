@@ -1,5 +1,6 @@
 //! Applies settings to a running node: writes the configuration files, reloads them, and checks
-//! which changes need a restart.
+//! which changes need a restart. It also reads the settings, sets up the trusted extensions, and
+//! does the work that follows each start.
 
 use crate::{
     cells::Cells,
@@ -124,6 +125,7 @@ pub(super) async fn read_settings(node: &Node) -> Result<BTreeMap<String, String
 /// engine's own extension, such as TimescaleDB, and replicas get that update with the WAL.
 pub(super) async fn after_start(node: &Node) -> Result<()> {
     upkeep::after_start(node).await?;
+    // An isolated instance, such as that of a restore test, gets no trusted extensions here.
     if node.exposure == Exposure::Served
         && let Err(e) = trust_extensions(node, CompareFiles::All).await
     {

@@ -53,7 +53,7 @@ impl Repositories {
         let claims = self.claims_repo(spec, location)?;
         claims.create().await?;
         // Restores wait for this call, so it does not wait for a lock. The caller tries again
-        // later.
+        // later. The path `.` is the new, empty working directory of this run of Borg.
         claims
             .run_once(
                 &["create", "--files-cache=disabled"],

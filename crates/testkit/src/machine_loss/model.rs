@@ -1,4 +1,5 @@
-//! The expected state of one cluster in the walk.
+//! The expected state of one cluster in the *walk*: a test that runs random commands on an
+//! installation, and repeatedly loses and recovers its machine.
 
 use super::{Content, Login, Status, Target};
 use mainstay_model::Time;

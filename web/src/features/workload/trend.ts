@@ -7,11 +7,14 @@ export const callsPerMinute: Figure = ({ calls, since, until }) =>
     ? (calls * 60_000) / Math.max(1, Date.parse(until) - Date.parse(since))
     : null;
 
-/** In seconds. An interval without calls has none. */
+/** The mean duration of a call in seconds, or `null` for an interval without calls. */
 export const meanTime: Figure = ({ calls, total_seconds: total }) =>
   calls && typeof total === 'number' ? total / calls : null;
 
-/** Each node has intervals of its own, so they are drawn as steps on the times of all nodes. */
+/**
+ * Returns the data of a chart: the times `t` in seconds, and the value of each node at each time. The intervals of the nodes differ, so
+ * each interval is drawn as a step on a time axis that has the edges of all intervals.
+ */
 export function seriesOf(
   nodes: readonly NodeTrend[],
   figure: Figure,
@@ -24,7 +27,7 @@ export function seriesOf(
       value: figure(point),
     })),
   }));
-  // The moment after an interval belongs to the next one, or to a gap.
+  // The millisecond after an interval belongs to the next one, or to a gap. The one after the very last interval is dropped below.
   const edges = lines.flatMap(({ steps }) =>
     steps.flatMap(({ from, to }) => [from + 1, to, to + 1]),
   );

@@ -13,14 +13,14 @@ export function Duration({
   return <span style={{ whiteSpace: 'nowrap' }}>{duration(seconds)}</span>;
 }
 
-/** Between two moments; ticks while there is no end yet. */
+/** Shows the time from `from` to `to`. Without `to`, it shows the time until now, and updates it every second. */
 export function Elapsed({ from, to }: { from: string | null | undefined; to?: string | null }) {
   const start = parse(from);
   const end = parse(to);
   useNow(end === undefined ? 1000 : 3_600_000);
   if (start === undefined) return <Unknown why="Not started" />;
   const seconds = ((end ?? serverNow()) - start) / 1000;
-  // A clock that runs behind the server's shows nothing negative; a running one has no tenths.
+  // A difference between the clocks must not show a negative duration. A duration that still grows is shown in whole seconds.
   return (
     <Duration
       seconds={end === undefined ? Math.max(0, Math.floor(seconds)) : Math.max(0, seconds)}

@@ -548,7 +548,8 @@ pub(super) async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) ->
                 missing,
             ));
         } else if let Some(reason) = doubt {
-            // Only a restore test can confirm or clear the suspicion, so one is started now.
+            // Only a restore test can confirm or clear the suspicion. Despite its name, this signal
+            // only wakes the task that starts restore tests.
             cx.app.signals.restore_test_ended.notify_one();
             backup.checks.push(mainstay_model::backup::Check::new(
                 suspicious::SIZE_CHECK,

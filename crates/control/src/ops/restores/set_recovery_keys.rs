@@ -78,7 +78,8 @@ async fn apply_keys(cx: &StepContext<App>, state: &mut State) -> Result<()> {
             repository,
         ));
     }
-    // Mainstay's own backups are in the project's storages, but do not get its keys.
+    // The repositories of Mainstay's own backups are in the project's storages too. They get the
+    // keys that `self_backup` names for them, and not those of the project.
     for repository in self_backup::repositories(&cx.app, &state.project).await? {
         targets.push((repository.keys.clone(), repository));
     }

@@ -1,5 +1,5 @@
 //! The queue of pending off-site copies of backups. An operation that needs a backup does not wait
-//! for them.
+//! for them: the task in `tasks/backups/offsite.rs` reads the queue and starts the copies.
 
 use mainstay_model::{BackupId, Error, Result, StorageId};
 use mainstay_operations::Tx;

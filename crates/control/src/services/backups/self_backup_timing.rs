@@ -91,6 +91,7 @@ pub(crate) fn is_due(status: &SelfBackupStatus, fingerprint: &str, now: Time) ->
         .last
         .as_ref()
         .is_some_and(|l| l.covers == fingerprint && now.seconds_since(l.at) < DAY_SECONDS);
+    // Without `repository`, an earlier version made the copy for the keys of the project `default`.
     let has_own_key = status.last.as_ref().is_some_and(|l| l.repository.is_some());
     !(awaits_retry || (is_covered && has_own_key))
 }
@@ -105,8 +106,9 @@ pub(crate) async fn state_fingerprint(app: &App) -> Result<String> {
     Ok(format!("{audit_rows}/{ended}/{}", newest.as_ref().map_or("", OperationId::as_str)))
 }
 
-/// Returns when an [`URGENT_OPERATIONS`] operation last succeeded, a history began, a kit was
-/// saved, or a storage's address or login changed.
+/// Returns the latest of these times: an [`URGENT_OPERATIONS`] operation succeeded, the data of a
+/// cluster began a new history, Mainstay started after a recovery or a take-over, the recovery kit
+/// was saved, or the address or login of an off-site storage changed.
 pub(crate) async fn last_urgent_change(app: &App) -> Result<Option<Time>> {
     let recent = app.runner.list(OperationFilter::default(), None, RECENT_OPERATIONS).await?.items;
     let urgent = recent.iter().filter(|operation| {

@@ -32,7 +32,8 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
             env: environment(node),
             working_dir: node.paths.root.clone(),
             slow_log_file: is_served.then(|| slow_log_file(node)),
-            // A group member must first get the addresses of the others: see `group.rs`.
+            // The runtime restarts neither an isolated instance nor a group member by itself. A
+            // member must get the addresses of the others before it starts: see `group.rs`.
             restarts: if is_served && node.plan.peers.is_none() { 5 } else { 0 },
             lock_files: vec![socket(node).with_added_extension("lock")],
             ..node.instance_spec(

@@ -39,6 +39,8 @@ pub(super) enum Task<'a> {
     Rows { roles: &'a [String], bypasses_policies: bool },
 }
 
+/// Returns the delegate's name. `stage` is the unique name of this restore's temporary objects, and
+/// begins with `mainstay_`. So [`USABLE_ROLES`] leaves out the delegates of other restores.
 pub(super) fn role_name(stage: &str) -> String {
     format!("{stage}_login")
 }

@@ -13,8 +13,10 @@ pub(super) async fn revoke_bypass_rls(node: &Node) -> Result<()> {
 }
 
 /// Sets or clears `BYPASSRLS` for the cluster's user. With `FORCE ROW LEVEL SECURITY`, policies
-/// apply to the owner too: replication would stop, and rows would not be counted. The login
-/// to a further database has the attribute itself, as clients use the cluster's user meanwhile.
+/// apply to the owner too: replication would stop, and rows would not be counted.
+///
+/// A migration into an additional database changes nothing here, because clients use the cluster's
+/// user meanwhile. It loads the data with a role of its own, which has `BYPASSRLS`.
 async fn set_bypass_rls(node: &Node, is_on: bool) -> Result<()> {
     const IS_ON: &str = "SELECT rolbypassrls FROM pg_roles WHERE rolname = $1::text";
     const ACTION: &str = "changing row-level security";

@@ -47,7 +47,8 @@ pub(super) async fn clear(node: &Node) -> Result<()> {
 }
 
 /// Cancels the reindex of an earlier attempt, and waits for its last batch, which would recreate a
-/// deleted index. The task may keep trying to reach the relay, but writes nothing more.
+/// deleted index. The task may keep trying to reach the source through Mainstay's `relay`, but
+/// writes nothing more.
 async fn stop_reindexing(node: &Node) -> Result<()> {
     let cancel_path = "/_tasks/_cancel?actions=indices:data/write/reindex";
     admin_api(node)?.call(ACTION, Method::POST, cancel_path, None).await?;

@@ -1,4 +1,6 @@
 //! Why a backup is kept or deleted: as data, and as text for users.
+//!
+//! A *class* is a set of backups that the rules count together, such as those of one schedule.
 
 use jiff::civil;
 use mainstay_model::{BackupId, GroupBackupId, StorageId, Time, retention::Gfs};

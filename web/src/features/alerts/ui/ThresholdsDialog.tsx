@@ -19,11 +19,11 @@ const readers: Record<string, (text: string) => number | string> = {
 
 const readerOf = (t: Threshold) => readers[t.name.split('_').at(-1) ?? ''] ?? percentOf;
 
-/** With a unit, unless that would round the number. */
+/** Formats a size with a unit, or as plain bytes if the unit would round it. */
 const sizeText = (size: number) =>
   bytesOf(engineBytes(size)) === size ? engineBytes(size) : String(size);
 
-/** From where on alerts are raised in the project. An empty field goes back to the default. */
+/** Edits the thresholds at which the project gets alerts. An empty field resets its threshold to the default. */
 export function ThresholdsDialog({ project, onClose }: { project: string; onClose: () => void }) {
   const { data } = useQuery(thresholdsQuery(project));
   const [changes, setChanges] = useDraft<Record<string, number | string>>('thresholds', {});

@@ -10,7 +10,7 @@ import { inWords } from '../moment';
 import { restoreQuery } from '../queries';
 import { UndoDialog } from './UndoDialog';
 
-/** "Restored orders-db to 16:39:30 today.", and the way back. */
+/** Shows the result of a restore, such as "Restored orders-db to 16:39:30 today.", with a button to undo it while that is possible. */
 export function RestoreResult({
   project,
   cluster,

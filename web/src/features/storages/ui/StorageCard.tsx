@@ -135,6 +135,7 @@ export function StorageCard({ project, storage: s, warn, isOffered, onAsk }: Pro
         {space?.free_bytes !== null && space?.free_bytes !== undefined && space.total_bytes ? (
           <Space free={space.free_bytes} total={space.total_bytes} />
         ) : null}
+        {/* The row `data` reports damaged or missing backups. While it exists, the number of stored backups is not shown. */}
         {s.last_check?.rows.some((row) => row.name === 'data') ? null : (
           <Stored project={project} storage={s.name} />
         )}

@@ -47,7 +47,8 @@ pub struct State {
     /// Whether the nodes return to `from` after a failure.
     #[serde(default)]
     pub goes_back: bool,
-    /// Whether the cluster keeps `to` once a node runs it.
+    /// Whether the cluster keeps `to` once a node runs it. A failure before that moment is rolled
+    /// back if `goes_back` is set too; if it is not, the cluster keeps `to` even then.
     #[serde(default)]
     pub is_one_way: bool,
     /// The cluster's pending upgrade afterwards, if `to` is another minor version.

@@ -304,7 +304,8 @@ impl<'a> Recovery<'a> {
         wait_until_free(app, &cluster.id).await?;
         let mut tx = app.store.begin_write().await?;
         let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
-        // A copy gets backups only once it is verified, which Mainstay's own backup may not know.
+        // A copy of another cluster gets backups only once it is verified, so this one was. The
+        // record, which comes from Mainstay's own backup, may still say that it is pending.
         if let Some(copy) = &mut row.setup.copy {
             copy.verification = None;
         }
