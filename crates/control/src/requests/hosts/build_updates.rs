@@ -1,4 +1,5 @@
-//! Requests to search the package channel for newer engine builds.
+//! `engine update`: searches the package sources for newer builds of engines. Like `apt update`, it
+//! installs nothing: what it finds is offered for upgrades, and unused old builds are removed.
 
 use crate::{
     Actor, App,
@@ -16,7 +17,7 @@ use mainstay_rpc::verbs::SearchBuilds;
 
 pub async fn update_engines(call: Call, request: dto::UpdateEngines) -> Result<Plan> {
     let engine = request.engine.as_deref();
-    let state = plan(&call.app, engine).await?;
+    let state = choose_builds(&call.app, engine).await?;
     call.on("build", &state.builds.join(" "), engine.unwrap_or("all"));
     let preview = call.preview(preview(&call.app, &state.builds)).await?;
     Ok(Plan::start(preview, async move {
@@ -24,9 +25,9 @@ pub async fn update_engines(call: Call, request: dto::UpdateEngines) -> Result<P
     }))
 }
 
-/// Chooses the builds to start from. `engine` is a name with an optional version; without it,
-/// all engines are meant.
-async fn plan(app: &App, engine: Option<&str>) -> Result<update_engines::State> {
+/// Chooses the builds whose successors are searched for. `engine` is a name with an optional
+/// version; without it, all engines are meant.
+async fn choose_builds(app: &App, engine: Option<&str>) -> Result<update_engines::State> {
     let known = match engine {
         Some(spec) => builds::settle_spec(app, spec).await?,
         None => builds::list_known(app).await?,
@@ -41,7 +42,7 @@ async fn plan(app: &App, engine: Option<&str>) -> Result<update_engines::State> 
 /// What the search would find. Only the channel's index is read, and no package.
 async fn preview(app: &App, ids: &[String]) -> Result<Preview> {
     let summary = "the sources will be searched for newer builds; no cluster will be changed";
-    let no_builds = "no build of Mainstay is installed, so there is nothing to update; the distribution updates its packages";
+    let no_builds = "Mainstay has installed no engine, so there is nothing to update; the distribution updates its packages";
     let mut preview =
         Preview::of::<UpdateEngines>(summary).also_all(ids.is_empty().then_some(no_builds));
     let verb = SearchBuilds { ids: ids.to_vec(), checks_packages: false };
@@ -55,14 +56,13 @@ async fn preview(app: &App, ids: &[String]) -> Result<Preview> {
     Ok(preview)
 }
 
-/// Submits the search for newer builds of `engine`, or of all builds that are installed or in use.
-/// It changes no cluster. The operation fails if any build could not be updated; what it found for
-/// the others is kept.
+/// Submits the same search without a request, for maintenance windows. The operation fails if the
+/// search fails for any build; what it found for the others is kept.
 pub async fn search(
     app: &App,
     by: &Actor,
     project: &ProjectId,
     engine: Option<&str>,
 ) -> Result<OperationId> {
-    submit::<UpdateEngines>(app, by, project, &plan(app, engine).await?).await
+    submit::<UpdateEngines>(app, by, project, &choose_builds(app, engine).await?).await
 }

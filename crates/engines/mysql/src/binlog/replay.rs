@@ -37,7 +37,8 @@ use std::{
 const STAGING_DIR: &str = "mainstay_replay";
 
 /// Uses up a pending sequence number. A transaction that changes nothing in a replay is not logged,
-/// and would leave its number to the next logged statement.
+/// and would leave its number to the next logged statement. `FLUSH USER_RESOURCES` serves as a
+/// statement that is logged and changes no data.
 const CONSUME_PENDING_SEQUENCE_NUMBER: &str =
     "EXECUTE IMMEDIATE IF(@@gtid_seq_no > 0, 'FLUSH USER_RESOURCES', 'DO 0');\n";
 
@@ -116,8 +117,10 @@ pub(super) async fn run(node: &Node, goal: ReplayTarget) -> Result<Check> {
             &["SET GLOBAL max_allowed_packet = 1073741824".into(), "RESET MASTER".into(), state],
         )
         .await?;
-    // The log does not say that a session turned this off to create a table.
+    // The original session may have turned strict mode off to create a table that it refuses. The
+    // log does not record that, so the whole replay runs without strict mode.
     session.run(ACTION, "SET GLOBAL innodb_strict_mode = OFF").await?;
+    // The logged statements ran on a server that had these defaults, such as named time zones.
     defaults::apply_or_warn(node).await;
     apply_steps(node, &mut session, &plan.steps).await?;
     let reached = gtid::position(&session.scalar(ACTION, "SELECT @@gtid_binlog_pos").await?);
@@ -126,7 +129,8 @@ pub(super) async fn run(node: &Node, goal: ReplayTarget) -> Result<Check> {
     remove_dir(&staging).await?;
     let last = plan.last.position();
     // One transaction may take two numbers here: `CREATE TABLE … AS SELECT` is logged as a
-    // definition and rows, and the client commits each of them.
+    // definition and rows, and the client commits each of them. (For MariaDB, `bytes` is the
+    // GTID's sequence number.)
     if reached.as_ref().is_some_and(|reached| reached.bytes >= last.bytes) {
         let mut check =
             success_check(&mut session, goal, plan.last_time.map(|written| (last.text, written)))
@@ -239,9 +243,9 @@ fn plan_replay(staging: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPl
     if logs.is_empty() {
         return Err(missing_log_error(&base.position().text));
     }
-    // Only the log of a transaction's own primary has its commit time. So a transaction that is
-    // later there is also later in the next primary's log.
-    let mut first_later = u64::MAX;
+    // The number of the first transaction that was committed after `until`. It is kept from one
+    // log to the next, as a promoted replica's log repeats transactions without their commit times.
+    let mut first_too_late = u64::MAX;
     let mut plan = BinlogReplayPlan { steps: vec![], last: base, last_time: None };
     let mut xids_without_rows = BTreeSet::new();
     let mut logs = logs.into_iter().map(read_log_events).peekable();
@@ -266,41 +270,54 @@ fn plan_replay(staging: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPl
         let (new, errors): (Vec<Transaction>, Vec<Vec<u16>>) = with_errors
             .filter(|(transaction, _)| transaction.gtid.number > plan.last.number)
             .unzip();
-        if let Some(later) = new.iter().find(|transaction| transaction.second >= end_second) {
-            first_later = first_later.min(later.gtid.number);
+        if let Some(late) = new.iter().find(|transaction| transaction.second >= end_second) {
+            first_too_late = first_too_late.min(late.gtid.number);
         }
-        let is_later = |transaction: &Transaction| transaction.gtid.number >= first_later;
-        let stop = new
-            .iter()
-            .position(|transaction| is_later(transaction) || transaction.gtid.number > next_start);
-        let replayed = &new[..stop.unwrap_or(new.len())];
-        // A transaction with harmless errors gets its own step, so that they are ignored only for
-        // it.
-        let mut first = 0;
-        for group in errors[..replayed.len()].chunk_by(|a, b| a.is_empty() && b.is_empty()) {
-            let to = new.get(first + group.len()).map(|next| next.offset);
-            plan.steps.push(ReplayStep {
-                log: log.clone(),
-                from: new[first].offset,
-                to,
-                harmless_errors: group[0].clone(),
-            });
-            first += group.len();
-        }
+        let is_too_late = |transaction: &Transaction| transaction.gtid.number >= first_too_late;
+        let is_in_next_log = |transaction: &Transaction| transaction.gtid.number > next_start;
+        let count = new.iter().take_while(|t| !is_too_late(t) && !is_in_next_log(t)).count();
+        let (replayed, left_out) = new.split_at(count);
+        plan.steps.extend(split_into_steps(&log, &new, &errors[..count]));
         if let Some(last) = replayed.last() {
             plan.last = last.gtid;
             plan.last_time = Some(Time(0).plus_seconds(last.second));
         }
-        if stop.is_some_and(|index| is_later(&new[index])) {
+        if left_out.first().is_some_and(is_too_late) {
             break;
         }
     }
     Ok(plan)
 }
 
-/// Returns the errors that a replay of this transaction may have: its original error, or that there
-/// is nothing to commit. The latter happens to an XA transaction in `xids_without_rows`. It has
-/// changed only non-transactional tables, whose rows are logged separately.
+/// Returns the steps that replay the first `errors.len()` of a log's `transactions`. A transaction
+/// with harmless errors gets its own step, so that they are ignored only for it. A step ends where
+/// the next transaction begins, or else at the end of the log.
+fn split_into_steps(
+    log: &Path,
+    transactions: &[Transaction],
+    errors: &[Vec<u16>],
+) -> Vec<ReplayStep> {
+    let mut steps = vec![];
+    let mut start = 0;
+    for group in errors.chunk_by(|a, b| a.is_empty() && b.is_empty()) {
+        let end = start + group.len();
+        steps.push(ReplayStep {
+            log: log.to_path_buf(),
+            from: transactions[start].offset,
+            to: transactions.get(end).map(|next| next.offset),
+            harmless_errors: group[0].clone(),
+        });
+        start = end;
+    }
+    steps
+}
+
+/// Returns the errors that a replay of this transaction may have:
+///
+/// - the error that it had originally;
+/// - that an object does not exist, if it drops several, as the log also names absent ones;
+/// - that there is nothing to commit, for an XA transaction in `xids_without_rows`. It has changed
+///   only non-transactional tables, whose rows are logged separately.
 fn harmless_errors(transaction: &Transaction, xids_without_rows: &mut BTreeSet<u32>) -> Vec<u16> {
     /// The errors for a table, view or sequence that does not exist or is of another kind.
     const NOTHING_TO_DROP: [u16; 6] = [1051, 1347, 1965, 4089, 4091, 4092];
