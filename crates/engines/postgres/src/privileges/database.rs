@@ -71,7 +71,6 @@ DECLARE relations oid[]; schemas oid[]; parents oid[]; statement text; BEGIN
         schemas := ARRAY(SELECT oid FROM pg_namespace WHERE nspacl IS NOT NULL AND age(xmin) <= 0);
         FOR statement IN {mark_revoked} LOOP EXECUTE statement; END LOOP;
         FOR statement IN {granted_descendants} LOOP EXECUTE statement; END LOOP;
-        {warn}
         RETURN;
     END IF;
     BEGIN
@@ -85,21 +84,12 @@ DECLARE relations oid[]; schemas oid[]; parents oid[]; statement text; BEGIN
     END;
 END";
 
-/// PostgreSQL silently ignores a `REVOKE` of a column whose whole table is granted, and one from a
-/// user that reads through a role. Only the statement's text shows these, so it gets a warning.
-const WARN_IF_STILL_READ: &str = r#"
-FOR statement IN
-    SELECT c.oid::regclass::text
-      FROM regexp_match(current_query(), '^\s*revoke\s+(?:select|all)\M[^;]*\son\s([^;]*)\sfrom\s([^;]*);?\s*$', 'i') part,
-           pg_class c
-     WHERE c.relname = ANY (regexp_split_to_array(part[1] || ' ' || lower(part[1]), '[\s,."]+')::name[]) AND {is_granted}
-       AND EXISTS (SELECT FROM pg_roles r
-                    WHERE r.rolname = ANY (regexp_split_to_array(part[2] || ' ' || lower(part[2]), '[\s,"]+')::name[])
-                      AND r.oid <> c.relowner AND NOT r.rolsuper AND pg_has_role(r.oid, '{reads}', 'USAGE'))
-LOOP
-    RAISE WARNING 'the members of {reads} still read all of %', statement USING HINT = format(
-        'Run REVOKE SELECT ON %s FROM {reads}, and then grant the table or its columns to those who need them.', statement);
-END LOOP;"#;
+/// The event trigger for a `REVOKE` from one reader, or of a column.
+const NARROW_READS: &str = "mainstay_narrow_reads";
+
+/// A trigger runs with the superuser's rights, or with those of the user whose statement fires it.
+const AS_SUPERUSER: &str = "SECURITY DEFINER SET search_path = pg_catalog, pg_temp";
+const AS_USER: &str = "SECURITY INVOKER";
 
 /// Installs an event trigger. As members of a built-in extension, function and trigger are in no
 /// dump, and `pg_upgrade` leaves them out.
@@ -107,7 +97,7 @@ const INSTALL: &str = "
 BEGIN
     IF (SELECT prosrc FROM pg_proc WHERE oid = to_regprocedure('pg_catalog.{name}()')) IS DISTINCT FROM {body} THEN
         CREATE OR REPLACE FUNCTION pg_catalog.{name}() RETURNS event_trigger
-            LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS {body};
+            LANGUAGE plpgsql {rights} AS {body};
     END IF;
     IF NOT EXISTS (SELECT FROM pg_event_trigger WHERE evtname = '{name}') THEN
         CREATE EVENT TRIGGER {name} ON ddl_command_end
@@ -165,8 +155,12 @@ fn descendants_query(parents: &str, children: &str) -> String {
     DESCENDANTS.replace("{parents}", parents).replace("{children}", children)
 }
 
-fn install_block(name: &str, tags: &str, body: &str) -> String {
-    INSTALL.replace("{name}", name).replace("{tags}", tags).replace("{body}", &literal(body))
+fn install_block(name: &str, tags: &str, rights: &str, body: &str) -> String {
+    INSTALL
+        .replace("{name}", name)
+        .replace("{tags}", tags)
+        .replace("{rights}", rights)
+        .replace("{body}", &literal(body))
 }
 
 fn trigger_body() -> String {
@@ -175,7 +169,6 @@ fn trigger_body() -> String {
     let body = ON_COMMAND
         .replace("{mark_revoked}", &grants_query(PG_READ_ALL_DATA, schemas, relations))
         .replace("{granted_descendants}", &descendants_query(relations, "NOT {is_revoked}"))
-        .replace("{warn}", WARN_IF_STILL_READ)
         .replace("{new_descendants}", &descendants_query("c.oid = ANY (parents)", IS_UNMARKED))
         .replace("{grants}", &grants_query(READ_DATA_ROLE, schemas, relations));
     with_revocations(&body)
@@ -187,13 +180,18 @@ pub(super) fn statements(wanted: RequiredPrivileges) -> Vec<String> {
     let is_limited = wanted.has_read_only_users.to_string();
     let mut blocks = vec![];
     if wanted.refuses_extensions {
-        blocks.push(install_block(faults::TRIGGER, "'CREATE EXTENSION'", faults::ON_CREATE));
+        blocks.push(install_block(
+            faults::TRIGGER,
+            "'CREATE EXTENSION'",
+            AS_SUPERUSER,
+            faults::ON_CREATE,
+        ));
     }
     if let Some(protection) = wanted.protection_sql {
         // An owner can create the extension again, or in a database that is made from `template0`.
         let block = format!("BEGIN {protection}; END");
         let tags = "'CREATE EXTENSION', 'ALTER EXTENSION'";
-        blocks.push(install_block("mainstay_protect_extension", tags, &block));
+        blocks.push(install_block("mainstay_protect_extension", tags, AS_SUPERUSER, &block));
         blocks.push(block);
     }
     blocks.push(
@@ -202,7 +200,15 @@ pub(super) fn statements(wanted: RequiredPrivileges) -> Vec<String> {
             .replace("{writers}", LARGE_OBJECT_WRITER_ROLE),
     );
     if wanted.has_readers {
-        blocks.push(install_block("mainstay_grant_reads", READ_TAGS, &trigger_body()));
+        blocks.push(install_block(
+            "mainstay_grant_reads",
+            READ_TAGS,
+            AS_SUPERUSER,
+            &trigger_body(),
+        ));
+        let narrow =
+            with_revocations(include_str!("narrow_reads.sql")).replace("{name}", NARROW_READS);
+        blocks.push(install_block(NARROW_READS, "'REVOKE'", AS_USER, &narrow));
         let descendants = descendants_query("true", IS_UNMARKED);
         for query in [descendants, grants_query(READ_DATA_ROLE, "true", "true")] {
             blocks.push(with_revocations(&RUN_EACH.replace("{statements}", &query)));

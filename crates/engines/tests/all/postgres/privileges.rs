@@ -184,6 +184,59 @@ async fn a_revoke_lasts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_revoke_from_one_user_or_of_one_column_lasts() {
+    const TABLES: &str = "
+        CREATE TABLE customer (id int, email text, phone text); CREATE TABLE orders ();
+        CREATE TABLE logins (n int, ip inet) PARTITION BY LIST (n); CREATE TABLE first PARTITION OF logins FOR VALUES IN (1);
+        CREATE TABLE notes (); CREATE TABLE cards (id int, pan text); CREATE SCHEMA hr; CREATE TABLE hr.wages ();
+        CREATE SCHEMA old; CREATE TABLE old.orders (); CREATE ROLE app LOGIN PASSWORD 'secret' IN ROLE mainstay_read_all_data";
+    const REVOKES: &str = "
+        REVOKE SELECT (email) ON customer FROM analyst;
+        -- REVOKE SELECT ON orders FROM analyst;
+        REVOKE ALL ON DATABASE shop FROM app; GRANT CONNECT ON DATABASE shop TO app;
+        REVOKE ALL ON TABLE notes FROM analyst; GRANT SELECT ON notes TO analyst;
+        revoke select (phone), update on public.customer from app;
+        REVOKE SELECT (pan) ON cards FROM mainstay_read_all_data;
+        DO $$ BEGIN EXECUTE 'REVOKE SELECT (ip) ON logins FROM analyst'; END $$;
+        REVOKE USAGE ON SCHEMA hr FROM analyst;
+        REVOKE SELECT ON ALL TABLES IN SCHEMA old FROM analyst";
+    // A read, and whether `analyst` and `app` may do it.
+    const READS: [(&str, bool, bool); 12] = [
+        ("SELECT id FROM customer", true, true),
+        ("SELECT email FROM customer", false, true),
+        ("SELECT phone FROM customer", true, false),
+        ("TABLE orders", true, true),
+        ("TABLE notes", true, true),
+        ("SELECT id FROM cards", true, true),
+        ("SELECT pan FROM cards", false, false),
+        ("SELECT n FROM first", true, true),
+        ("SELECT ip FROM first", false, true),
+        ("SELECT ip FROM logins", false, true),
+        ("TABLE hr.wages", false, true),
+        ("TABLE old.orders", false, true),
+    ];
+    let fixture = postgres_fixture().await;
+    let mut node = migration::newest_primary(&fixture, "postgres", "shop").await.unwrap();
+    plan_user(&mut node, "read-only", &[]);
+    fixture.engine.capabilities().users.unwrap().apply(&node, "analyst").await.unwrap();
+    let owner = client(&node).await;
+    owner.batch_execute(TABLES).await.unwrap();
+
+    owner.batch_execute(REVOKES).await.unwrap();
+    // Only the table's owner can take a grant away.
+    let foreign = "REVOKE SELECT ON orders FROM analyst";
+    assert_eq!(run_as(&node, "app", foreign).await, Ok(()));
+    fixture.engine.capabilities().accounts.unwrap().ensure(&node).await.unwrap();
+    fixture.engine.capabilities().maintenance.unwrap().maintain(&node).await.unwrap();
+    for (read, analyst, app) in READS {
+        for (user, is_allowed) in [("analyst", analyst), ("app", app)] {
+            let expected = if is_allowed { Ok(()) } else { DENIED };
+            assert_eq!(run_as(&node, user, read).await, expected, "{user}: {read}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_the_owner_drops_a_chunk_of_a_hypertable() {
     const HYPERTABLE: &str = "
         CREATE TABLE metrics (at timestamptz NOT NULL); SELECT create_hypertable('metrics', 'at');
