@@ -201,6 +201,7 @@ table! {
     RemoveMember => remove_member,
     ConfigureNode => configure_node,
     SetNodeCertificate => set_node_certificate,
+    ShareNodeCertificates => share_node_certificates,
     EnsureAccounts => ensure_accounts,
     RefuseClients => refuse_clients,
     PrepareStop => prepare_stop,

@@ -56,8 +56,8 @@ pub struct LoginEntry {
     pub last_at: Time,
     /// Number of logins.
     pub count: u64,
-    /// The name that the client logged in with. `null` if the name and the success are unknown, as
-    /// for a client of MariaDB or MySQL that uses TLS.
+    /// The name that the client logged in with. `null` if the name and the success are unknown,
+    /// because the gateway could not read the login.
     pub user: Option<String>,
     /// IP address of the client.
     pub address: String,

@@ -76,7 +76,7 @@ pub struct DbUser {
     #[serde(default)]
     pub last_login_address: Option<String>,
     /// `false` if the user may have logged in later: a host does not answer, the engine's logins are
-    /// not recorded, or a client of MariaDB or MySQL has used TLS since.
+    /// not recorded, or the user of a later login is unknown.
     #[serde(default)]
     pub last_login_certain: bool,
 }

@@ -12,7 +12,7 @@ use mainstay_model::{
     fleet::{TunnelConfig, TunnelProblems},
     gateway::GatewayState,
     leader::LeaseGate,
-    route::{ClusterRoute, MovedSessions, PasswordVerifiers, RouteStatus},
+    route::{CertificatesByNode, ClusterRoute, MovedSessions, PasswordVerifiers, RouteStatus},
 };
 use std::{collections::BTreeMap, net::SocketAddr};
 
@@ -46,6 +46,14 @@ pub trait GatewayControl: Send + Sync {
 
     /// Reports the cluster's client connections, even if it has no route.
     async fn connections(&self, cluster: &ClusterId) -> Result<ConnectionReport>;
+
+    /// Gives the gateway the certificates of nodes that speak TLS themselves, so that it can read
+    /// their logins. The cluster needs no route yet.
+    async fn set_node_certificates(
+        &self,
+        cluster: &ClusterId,
+        certificates: CertificatesByNode,
+    ) -> Result<()>;
 
     /// Replaces the gateway's table of tunnels to nodes on other hosts, and reports their problems.
     async fn set_tunnels(&self, tunnels: &TunnelConfig) -> Result<TunnelProblems>;

@@ -22,7 +22,8 @@
 //! a pause rather than an error.
 //!
 //! If a client begins with TLS, or with its engine's request for it, the gateway terminates TLS and
-//! forwards plain text to the backend ([`transport::tls`]). Every other session is forwarded
+//! forwards plain text to the backend ([`transport::tls`]). If the node speaks TLS itself, the
+//! gateway encrypts the session again ([`sessions::reencryption`]). Every other session is forwarded
 //! unchanged, unless the route requires TLS and the client begins in plain text. The outcome of
 //! each connection is logged ([`routing::connection_log`]).
 //!
@@ -54,7 +55,8 @@ pub use certificates::{
     authority::{Authority, SignedCertificate},
     external_tls::ExternalTls,
     identity::{Identity, Peer, Role, connect_to_join},
-    server::{TlsOptions, TlsSettings, read_certificate, server_config},
+    keys::{read_certificate, server_config},
+    server::{TlsOptions, TlsSettings},
 };
 pub use control::{client::Client, protocol::Description, socket::serving_pid};
 pub use routing::state_file::saved_routes;

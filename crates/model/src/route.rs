@@ -68,6 +68,10 @@ pub struct ClusterRoute {
 /// moves.
 pub type PasswordVerifiers = BTreeMap<String, Secret>;
 
+/// The addresses of nodes that speak TLS themselves, each with its certificate, the CA's
+/// certificate and its key in one PEM text. `None` withdraws a node's certificate.
+pub type CertificatesByNode = Vec<(SocketAddress, Option<Secret>)>;
+
 /// Counts the open sessions that a planned promotion moved to the new primary, or closed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovedSessions {
@@ -131,6 +135,9 @@ pub struct TlsFlag {
     pub offset: usize,
     /// The flag's bit in that byte. If it is set, a TLS handshake follows.
     pub mask: u8,
+    /// The length of that message if the bit is set. Without it, the gateway cannot read the login.
+    #[serde(default)]
+    pub request_bytes: Option<usize>,
 }
 
 /// A client's first message that asks for encryption, and its answer.

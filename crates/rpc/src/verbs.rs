@@ -149,7 +149,7 @@ pub fn min_protocol(verb: &str) -> u32 {
         // Even a host that is too old for all else is asked for its version.
         DescribeAgent::NAME => 1,
         FindVolatileData::NAME | ProbeBuild::NAME | StageRaisedRevision::NAME => 7,
-        FingerprintDatabase::NAME | UpdateExtensions::NAME => 7,
+        FingerprintDatabase::NAME | ShareNodeCertificates::NAME | UpdateExtensions::NAME => 7,
         // Earlier hosts know the verbs, but would repeat triggers' writes and accept any parent.
         CheckMissingRows::NAME | FindMissingRows::NAME => 7,
         _ => crate::OLDEST_PROTOCOL,

@@ -8,7 +8,7 @@ use mainstay_model::{
     ClusterId, Error, ErrorCode,
     connection::ConnectionReport,
     fleet::{TunnelConfig, TunnelProblems},
-    route::{ClusterRoute, MovedSessions, PasswordVerifiers, RouteStatus},
+    route::{CertificatesByNode, ClusterRoute, MovedSessions, PasswordVerifiers, RouteStatus},
 };
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, net::SocketAddr};
@@ -64,6 +64,10 @@ impl GatewayControl for FakeEndpoint {
 
     async fn connections(&self, _: &ClusterId) -> Result<ConnectionReport> {
         Ok(ConnectionReport { has_certificate: true, ..ConnectionReport::default() })
+    }
+
+    async fn set_node_certificates(&self, _: &ClusterId, _: CertificatesByNode) -> Result<()> {
+        Ok(())
     }
 
     async fn set_tunnels(&self, _: &TunnelConfig) -> Result<TunnelProblems> {

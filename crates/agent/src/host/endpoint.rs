@@ -16,12 +16,12 @@ use mainstay_model::{
     fleet::{TunnelConfig, TunnelProblems},
     gateway::GatewayState,
     leader::LeaseGate,
-    route::{ClusterRoute, MovedSessions, PasswordVerifiers, RouteStatus},
+    route::{CertificatesByNode, ClusterRoute, MovedSessions, PasswordVerifiers, RouteStatus},
 };
 use mainstay_rpc::verbs::{
     CountMovedSessions, DescribeGateway, Done, EndOldConnections, GetSessionVerifiers,
     ListConnections, ListRouteStatuses, PauseSessions, PollRoutes, Polled, RemoveRoute,
-    ReplaceGateway, RouteState, SetRoute,
+    ReplaceGateway, RouteState, SetRoute, ShareNodeCertificates,
 };
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
@@ -71,6 +71,13 @@ impl GatewayControl for Gateway {
     }
     async fn connections(&self, cluster: &ClusterId) -> Result<ConnectionReport> {
         self.0.client.connections(cluster).await
+    }
+    async fn set_node_certificates(
+        &self,
+        cluster: &ClusterId,
+        certificates: CertificatesByNode,
+    ) -> Result<()> {
+        self.0.client.set_node_certificates(cluster, certificates).await
     }
     async fn set_tunnels(&self, tunnels: &TunnelConfig) -> Result<TunnelProblems> {
         self.0.client.set_tunnels(tunnels).await
@@ -183,6 +190,15 @@ impl Agent {
         _: &CallContext,
     ) -> Result<ConnectionReport> {
         self.config.endpoint.connections(&verb.cluster).await
+    }
+
+    pub(crate) async fn share_node_certificates(
+        &self,
+        verb: ShareNodeCertificates,
+        _: &CallContext,
+    ) -> Result<Done> {
+        self.config.endpoint.set_node_certificates(&verb.cluster, verb.certificates).await?;
+        Ok(Done {})
     }
 
     pub(crate) async fn describe_gateway(

@@ -31,7 +31,7 @@ pub enum TlsMode {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Connections of one hour that differ only in their time share a line. Each host keeps its newest lines for 30 days.
-Logins are recorded for the SQL engines. In MariaDB and MySQL, the user of a client with TLS is unknown.
+Logins are recorded for the SQL engines.
 
 Examples:
   mainstay cluster connections shop

@@ -4,7 +4,7 @@
 use crate::login_reader;
 use mainstay_drivers::engine::{Node, WireProtocol};
 use mainstay_engine_support::Row;
-use mainstay_model::route::{ClientTls, TlsFlag};
+use mainstay_model::route::ClientTls;
 
 pub(super) const WIRE: WireProtocol = WireProtocol {
     refusal,
@@ -40,7 +40,7 @@ fn plain_text_refusal(reason: &str) -> Vec<u8> {
 /// Says where a client's first packet shows that it wants TLS. Its capability flags follow the four
 /// bytes of the header, low byte first. So `CLIENT_SSL`, 0x0800, is the bit 0x08 of byte 5.
 fn client_tls() -> ClientTls {
-    ClientTls { flag: Some(TlsFlag { offset: 5, mask: 0x08 }), ..ClientTls::default() }
+    ClientTls { flag: Some(login_reader::TLS_FLAG), ..ClientTls::default() }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

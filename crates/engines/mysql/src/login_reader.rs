@@ -1,6 +1,7 @@
 //! Reads who logs in from the first packets of a session, for the gateway's log of logins.
 
 use mainstay_drivers::engine::LoginProgress;
+use mainstay_model::route::TlsFlag;
 
 /// The offset of the second byte of the client's capability flags, and two of its bits.
 const FLAGS_OFFSET: usize = 5;
@@ -9,12 +10,22 @@ const CLIENT_SSL: u8 = 0x08;
 /// The name follows the header, the flags, the packet size, the character set and a filler.
 const NAME_OFFSET: usize = 36;
 const HEADER_BYTES: usize = 4;
+/// The start of a TLS handshake from the node. No answer to a login is long enough to begin so.
+const TLS_RECORD: [u8; 3] = [0x16, 0x03, 0x03];
 
-/// With TLS, the client sends its name only after the handshake with the node, so it is unreadable.
-pub(super) fn read(client: &[u8], mut node: &[u8]) -> LoginProgress {
+/// A request for TLS is a login packet that ends before the name.
+pub(super) const TLS_FLAG: TlsFlag =
+    TlsFlag { offset: FLAGS_OFFSET, mask: CLIENT_SSL, request_bytes: Some(NAME_OFFSET) };
+
+/// After a request for TLS, the client sends its login again. That is readable only if the gateway
+/// has decrypted it.
+pub(super) fn read(mut client: &[u8], mut node: &[u8]) -> LoginProgress {
     let Some(flags) = client.get(FLAGS_OFFSET) else { return LoginProgress::Pending };
-    if flags & (CLIENT_SSL | CLIENT_PROTOCOL_41) != CLIENT_PROTOCOL_41 {
+    if flags & CLIENT_PROTOCOL_41 == 0 || node.starts_with(&TLS_RECORD) {
         return LoginProgress::Unreadable;
+    }
+    if flags & CLIENT_SSL != 0 {
+        client = client.get(NAME_OFFSET..).unwrap_or_default();
     }
     // A packet has its length in three bytes, a sequence number, and then its kind.
     while let [a, b, c, _, kind, ..] = *node {

@@ -5,13 +5,17 @@
 //! `mainstay up` writes next to the CA's files are reloaded every few seconds, so no change needs a
 //! restart.
 
-use super::{authority::Authority, identity::provider};
+use super::{
+    authority::Authority,
+    keys::{read_certificate, server_config},
+    nodes::NodeCertificateCache,
+};
 use crate::system::files::{create_private_parent, write_atomically};
-use mainstay_model::{Error, ErrorCode, Result, Time, route::ClientTls, text};
+use mainstay_model::{Error, ErrorCode, Result, Time, route::ClientTls};
 use parking_lot::Mutex;
 use rustls::{
     ServerConfig,
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
+    pki_types::{CertificateDer, ServerName},
     server::ParsedCertificate,
 };
 use serde::{Deserialize, Serialize};
@@ -72,6 +76,7 @@ pub(crate) struct Certificates {
     material: Mutex<Arc<Material>>,
     /// The certificates that the CA has signed, by the address that clients connect to.
     signed: Mutex<HashMap<IpAddr, CachedServerConfig>>,
+    pub(crate) nodes: NodeCertificateCache,
 }
 
 /// The settings and certificates as they were last read successfully.
@@ -98,8 +103,12 @@ struct CachedServerConfig {
 
 impl Certificates {
     pub(crate) fn open(options: Option<TlsOptions>) -> Arc<Self> {
-        let certificates =
-            Certificates { options, material: Mutex::default(), signed: Mutex::default() };
+        let certificates = Certificates {
+            options,
+            material: Mutex::default(),
+            signed: Mutex::default(),
+            nodes: NodeCertificateCache::default(),
+        };
         certificates.reload();
         Arc::new(certificates)
     }
@@ -235,39 +244,6 @@ impl UserCertificate {
         ParsedCertificate::try_from(&self.certificate)
             .is_ok_and(|c| rustls::client::verify_server_name(&c, name).is_ok())
     }
-}
-
-/// Reads the certificate chain and the key that `--tls-cert` and `--tls-key` name.
-pub fn read_certificate(
-    cert: &Path,
-    key: &Path,
-) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
-    // A byte-order mark would hide the first of the certificates, which is the server's own.
-    let read = |path: &Path, field: &str| {
-        let text = std::fs::File::open(path).map_err(Error::from).and_then(text::read);
-        text.map_err(|e| Error::invalid(field, format!("{} cannot be read: {e}", path.display())))
-    };
-    let invalid_pem = |e: rustls::pki_types::pem::Error, path: &Path, field: &str| {
-        Error::invalid(field, format!("{} cannot be read as PEM: {e}", path.display()))
-    };
-    let chain = CertificateDer::pem_slice_iter(read(cert, "tls_cert")?.as_bytes())
-        .collect::<Result<Vec<_>, _>>();
-    let chain = chain.map_err(|e| invalid_pem(e, cert, "tls_cert"))?;
-    let key = PrivateKeyDer::from_pem_slice(read(key, "tls_key")?.as_bytes())
-        .map_err(|e| invalid_pem(e, key, "tls_key"))?;
-    Ok((chain, key))
-}
-
-pub fn server_config(
-    chain: Vec<CertificateDer<'static>>,
-    key: PrivateKeyDer<'static>,
-) -> Result<ServerConfig> {
-    let builder = ServerConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()
-        .map_err(Error::internal)?;
-    let unusable =
-        |e| Error::invalid("tls_cert", format!("the certificate and its key cannot be used: {e}"));
-    builder.with_no_client_auth().with_single_cert(chain, key).map_err(unusable)
 }
 
 #[cfg(test)]

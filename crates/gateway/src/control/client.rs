@@ -9,7 +9,7 @@ use mainstay_model::{
     connection::ConnectionReport,
     fleet::{TunnelConfig, TunnelProblems},
     leader::LeaseGate,
-    route::{ClusterRoute, MovedSessions, PasswordVerifiers, RouteStatus},
+    route::{CertificatesByNode, ClusterRoute, MovedSessions, PasswordVerifiers, RouteStatus},
 };
 use serde::de::{DeserializeOwned, IgnoredAny};
 use std::{
@@ -77,6 +77,15 @@ impl Client {
     /// no pause of this cluster.
     pub async fn moved_sessions(&self, cluster: &ClusterId) -> Result<Option<MovedSessions>> {
         self.call(Call::MovedSessions(cluster.clone())).await
+    }
+
+    /// Gives the gateway the certificates of nodes, so that it can read their TLS logins.
+    pub async fn set_node_certificates(
+        &self,
+        cluster: &ClusterId,
+        certificates: CertificatesByNode,
+    ) -> Result<()> {
+        self.call(Call::SetNodeCertificates(cluster.clone(), certificates)).await
     }
 
     /// Returns the cluster's open and logged connections.

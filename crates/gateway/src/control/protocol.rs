@@ -9,7 +9,7 @@ use mainstay_model::{
     fleet::TunnelConfig,
     gateway::DrainingGateway,
     leader::LeaseGate,
-    route::{ClusterRoute, PasswordVerifiers},
+    route::{CertificatesByNode, ClusterRoute, PasswordVerifiers},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::net::SocketAddr;
@@ -34,6 +34,7 @@ pub(crate) enum Call {
     Remove(ClusterId),
     SetTunnels(TunnelConfig),
     SetGates(NodeId, Vec<LeaseGate>),
+    SetNodeCertificates(ClusterId, CertificatesByNode),
     PauseSessions {
         cluster: ClusterId,
         verifiers: PasswordVerifiers,

@@ -222,6 +222,9 @@ impl Server {
             Call::Remove(cluster) => self.change(RoutingChange::Remove(cluster)).await,
             Call::SetTunnels(table) => self.change(RoutingChange::SetTunnels(table)).await,
             Call::SetGates(node, gates) => self.change(RoutingChange::SetGates(node, gates)).await,
+            Call::SetNodeCertificates(cluster, certificates) => {
+                self.hub.certificates.nodes.update(&cluster, certificates).and_then(to_json)
+            }
             Call::PauseSessions { ref cluster, ref verifiers, within_ms } => {
                 let (paused, ()) = tokio::join!(
                     self.hub.pause_sessions(cluster, verifiers.clone(), within_ms),

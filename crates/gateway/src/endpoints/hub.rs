@@ -33,7 +33,7 @@ pub(crate) struct Hub {
     saved: tokio::sync::Mutex<SavedRoutes>,
     /// Each session of any cluster holds one permit.
     permits: Arc<Semaphore>,
-    certificates: Arc<Certificates>,
+    pub(crate) certificates: Arc<Certificates>,
     pub(crate) network: Arc<Network>,
     engines: Arc<[Arc<dyn Engine>]>,
     log_dir: PathBuf,
@@ -155,6 +155,7 @@ impl Hub {
     pub(crate) async fn remove(&self, id: &ClusterId) -> Result<()> {
         let mut saved = self.saved.lock().await;
         saved.remove(id).await?;
+        self.certificates.nodes.remove_cluster(id);
         let Some(listeners) = self.clusters.lock().remove(id) else { return Ok(()) };
         listeners.close().await;
         if !self.network.listening.is_draining() {

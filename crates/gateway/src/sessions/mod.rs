@@ -4,6 +4,7 @@ pub(crate) mod admission;
 mod cancel_request;
 mod opening;
 mod pump;
+mod reencryption;
 mod refusal;
 mod session;
 mod tracked_session;

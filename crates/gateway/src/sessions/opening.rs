@@ -21,8 +21,8 @@ const PEEKED_BYTES: usize = 64;
 pub(super) enum SessionOpening {
     /// The client begins a handshake with the gateway.
     Tls(Arc<TlsSettings>),
-    /// The client begins a handshake with the node, which has greeted it.
-    TlsWithNode,
+    /// The client asks the node, which has greeted it, for TLS. A handshake follows that request.
+    TlsWithNode(TlsFlag),
     PlainText,
     /// No login follows: one end has left, or the client sends a cancel request. Many clients send
     /// that in plain text although their session has TLS, and the node closes the connection after
@@ -53,7 +53,7 @@ pub(super) async fn detect(
     let flag = certificates.settings().and_then(|settings| settings.clients.flag);
     Ok(match flag {
         Some(flag) if was_greeted && is_flag_set(client, flag).await? => {
-            SessionOpening::TlsWithNode
+            SessionOpening::TlsWithNode(flag)
         }
         _ => SessionOpening::PlainText,
     })

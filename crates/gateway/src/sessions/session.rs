@@ -10,6 +10,7 @@
 use super::{
     cancel_request::{CancelTargets, broadcast, forward_first_message, peek_cancel_request},
     opening::{self, SessionOpening},
+    reencryption::Reencryption,
     refusal,
 };
 use crate::{
@@ -31,7 +32,7 @@ use crate::{
 use mainstay_model::{
     cluster::SocketAddress,
     connection::{ConnectionOutcome, OpenConnection},
-    route::RouteTarget,
+    route::{RouteTarget, TlsFlag},
 };
 use std::{io, net::IpAddr, sync::Arc, time::Duration};
 use tokio::{
@@ -74,6 +75,8 @@ pub(super) enum Channel<'a> {
     Direct(&'a mut TcpStream),
     /// The gateway terminates TLS. The stream is boxed to keep sessions without TLS small.
     Decrypted(Box<EofTolerant<TlsStream<&'a mut TcpStream>>>),
+    /// The gateway terminates TLS, and begins it again with the node. No handshake was made yet.
+    Reencrypted(&'a mut TcpStream, Box<Reencryption>),
     /// The client was refused, or has left.
     Ended,
 }
@@ -152,6 +155,10 @@ impl Session {
                 .run_to_end(target, Box::pin(forward_tls(&mut client, backend, other_targets)))
                 .await
                 .map(drop),
+            Channel::Reencrypted(client, session) => self
+                .run_to_end(target, Box::pin(session.forward(client, backend, BUFFER_BYTES)))
+                .await
+                .map(drop),
             Channel::Ended => Ok(()),
         }
     }
@@ -181,7 +188,10 @@ impl Session {
                     .map(|()| Channel::Ended);
             }
             SessionOpening::PlainText => (Channel::Direct(client), false),
-            SessionOpening::TlsWithNode => (Channel::Direct(client), true),
+            SessionOpening::TlsWithNode(flag) => match self.reencryption(flag, target) {
+                Some(session) => (Channel::Reencrypted(client, Box::new(session)), true),
+                None => (Channel::Direct(client), true),
+            },
             SessionOpening::Tls(settings) => {
                 (Box::pin(self.handshake(client, &settings, target)).await?, true)
             }
@@ -190,23 +200,41 @@ impl Session {
             self.tls = Some(has_tls);
             self.cluster.record(self.role, self.peer, self.tls, ConnectionOutcome::Accepted);
             self.register(backend, target);
-            self.watch_login(backend);
+        }
+        if matches!(channel, Channel::Direct(_) | Channel::Decrypted(_))
+            && let Some(watch) = self.login_watch()
+        {
+            backend.watch_login(watch);
         }
         Ok(channel)
     }
 
-    /// Records the login that follows. The pooler is not a client, and the extra endpoint speaks
-    /// another protocol.
-    fn watch_login(&self, backend: &mut Backend) {
+    /// Returns what records the login that follows. The pooler is not a client, and the extra
+    /// endpoint speaks another protocol.
+    fn login_watch(&self) -> Option<LoginWatch> {
         if matches!(self.role, EndpointRole::FromPooler | EndpointRole::Extra) {
-            return;
+            return None;
         }
-        let Some(read) = self.cluster.login_reader() else { return };
+        let read = self.cluster.login_reader()?;
         let cluster = self.cluster.clone();
         let address = self.peer;
         let endpoint = self.role.kind();
         let record = move |user: Option<String>| cluster.log.record_login(user, address, endpoint);
-        backend.watch_login(LoginWatch::new(read, Box::new(record)));
+        Some(LoginWatch::new(read, Box::new(record)))
+    }
+
+    /// Returns `None` if the gateway lacks the node's certificate. The session then passes
+    /// encrypted, and its login is recorded without a user.
+    fn reencryption(&self, flag: TlsFlag, target: &SocketAddress) -> Option<Reencryption> {
+        let cluster = self.policy.route.cluster.clone();
+        let certificates = self.cluster.certificates.clone();
+        let node = target.clone();
+        Some(Reencryption {
+            tls: certificates.nodes.get(&cluster, &node)?,
+            request_bytes: flag.request_bytes?,
+            watch: self.login_watch()?,
+            on_outdated: Box::new(move || certificates.nodes.remove(&cluster, &node)),
+        })
     }
 
     async fn handshake<'a>(

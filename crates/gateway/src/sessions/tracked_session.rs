@@ -88,6 +88,8 @@ impl TrackedSession<'_> {
         match self.session.negotiate(client, &mut link.backend, &link.at).await? {
             Channel::Direct(client) => self.pump(client, &mut pump).await,
             Channel::Decrypted(mut client) => self.pump(&mut client, &mut pump).await,
+            // No engine whose nodes speak TLS themselves has sessions that move.
+            Channel::Reencrypted(..) => Err(SessionReset),
             Channel::Ended => Ok(()),
         }
     }

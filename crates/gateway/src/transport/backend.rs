@@ -3,7 +3,7 @@
 //! A node's *gate* lets connections pass only while the node has its lease as the primary.
 
 use super::{
-    login_watch::LoginWatch,
+    login_watch::{LoginWatch, Watched},
     meters::Meter,
     tunnels::{Network, tunnel_id},
 };
@@ -29,29 +29,20 @@ use tokio_util::either::Either;
 type Stream = Either<TcpStream, Box<BufReader<TlsStream<TcpStream>>>>;
 
 pub(crate) struct Backend {
-    stream: Stream,
+    stream: Watched<Stream>,
     /// Counts from the node's point of view: the bytes that are read here are those that it has
     /// sent.
     meter: Arc<Meter>,
-    /// This is set only during a login.
-    login: Option<Box<LoginWatch>>,
 }
 
 impl Backend {
     pub(crate) fn watch_login(&mut self, watch: LoginWatch) {
-        self.login = Some(Box::new(watch));
-    }
-
-    #[inline]
-    fn observe_login(&mut self, from_client: &[u8], from_node: &[u8]) {
-        if self.login.as_mut().is_some_and(|watch| watch.observe(from_client, from_node)) {
-            self.login = None;
-        }
+        self.stream.watch_login(watch);
     }
 
     /// Identifies this connection as the node sees it. Returns `None` if it has ended already.
     pub(crate) fn link(&self) -> Option<NodeLink> {
-        match &self.stream {
+        match &self.stream.inner {
             Either::Left(stream) => stream.local_addr().ok().map(NodeLink::Local),
             Either::Right(stream) => {
                 tunnel_id(stream.get_ref().get_ref().1).ok().map(NodeLink::Tunnel)
@@ -69,7 +60,6 @@ impl AsyncRead for Backend {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
         self.meter.sent.fetch_add((buffer.filled().len() - before) as u64, Relaxed);
-        self.observe_login(&[], &buffer.filled()[before..]);
         Poll::Ready(Ok(()))
     }
 }
@@ -82,7 +72,6 @@ impl AsyncWrite for Backend {
     ) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
         self.meter.received.fetch_add(written as u64, Relaxed);
-        self.observe_login(&bytes[..written], &[]);
         Poll::Ready(Ok(written))
     }
 
@@ -115,7 +104,7 @@ pub(crate) async fn connect(
             Either::Right(Box::new(BufReader::with_capacity(1, stream)))
         }
     };
-    Some(Backend { stream, meter: network.meters.get(at), login: None })
+    Some(Backend { stream: Watched::new(stream), meter: network.meters.get(at) })
 }
 
 /// Returns `None` for a host name. Only IP addresses have gates and tunnels.
@@ -133,14 +122,14 @@ pub(crate) async fn wait_until_fenced(network: &Network, at: &SocketAddress) {
 
 /// Waits until the node has sent something or closed the connection. It consumes nothing.
 pub(crate) async fn wait_until_readable(backend: &mut Backend) {
-    match &mut backend.stream {
+    match &mut backend.stream.inner {
         Either::Left(stream) => drop(stream.peek(&mut [0]).await),
         Either::Right(stream) => drop(stream.fill_buf().await),
     }
 }
 
 pub(crate) fn reset_connection(backend: Backend) {
-    match backend.stream {
+    match backend.stream.inner {
         Either::Left(stream) => reset(stream),
         Either::Right(stream) => reset(stream.into_inner().into_inner().0),
     }

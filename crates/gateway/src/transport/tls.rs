@@ -26,7 +26,7 @@ use tokio::{
 use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 
 /// The time limit of the whole handshake.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first bytes of every TLS handshake: the record type and the major version.
 const RECORD_PREFIX: [u8; 2] = [0x16, 0x03];
 /// Every request for encryption is shorter than this.
@@ -185,7 +185,7 @@ fn explain(error: &io::Error) -> String {
 
 /// Treats a close without TLS's `close_notify`, which many clients omit, as a normal end of the
 /// stream. The bytes that came before are delivered.
-pub(crate) struct EofTolerant<S>(S);
+pub(crate) struct EofTolerant<S>(pub(crate) S);
 
 impl<S: AsyncRead + Unpin> AsyncRead for EofTolerant<S> {
     fn poll_read(

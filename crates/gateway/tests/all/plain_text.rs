@@ -24,7 +24,10 @@ async fn world() -> World {
     let dir = tempfile::tempdir().unwrap();
     let options = TlsOptions { dir: dir.path().join("tls"), clock: now };
     Authority::open(&options.dir, now()).unwrap();
-    let clients = ClientTls { flag: Some(TlsFlag { offset: 2, mask: 1 }), ..ClientTls::default() };
+    let clients = ClientTls {
+        flag: Some(TlsFlag { offset: 2, mask: 1, request_bytes: None }),
+        ..ClientTls::default()
+    };
     TlsSettings { clients, ..TlsSettings::default() }.write(&options.dir).unwrap();
     World::with_tls(dir, 100, Some(options)).await
 }

@@ -7,7 +7,7 @@ use mainstay_model::{
     connection::ConnectionReport,
     gateway::GatewayState,
     pooling::Pooling,
-    route::{ClusterRoute, MovedSessions, PasswordVerifiers, RouteStatus},
+    route::{CertificatesByNode, ClusterRoute, MovedSessions, PasswordVerifiers, RouteStatus},
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -30,12 +30,13 @@ verbs! {
     /// Reports the cluster's client connections through this host's gateway. Support for this
     /// request also shows that the host can require TLS of clients.
     ListConnections { cluster: ClusterId } -> ConnectionReport;
+    /// Gives this host's gateway the certificates of nodes that speak TLS themselves, so that it can
+    /// record who logs in.
+    ShareNodeCertificates { cluster: ClusterId, certificates: CertificatesByNode } -> Done;
     /// Reports whether this host's gateway (client proxy) is of another version of Mainstay, and
     /// which replaced gateway processes still hold connections.
     DescribeGateway {} -> GatewayState;
-    /// Closes the cluster's connections that replaced gateway processes still hold. A gateway too
-    /// old to hand its sockets to a successor is replaced instead, but only if no other cluster can
-    /// have connections through it.
+    /// Closes the cluster's connections that replaced gateway processes still hold.
     EndOldConnections { cluster: ClusterId } -> Done;
     /// Replaces this host's gateway if it is of another version of Mainstay, even if that closes
     /// its connections. Also ends the replaced gateway processes that still hold connections.

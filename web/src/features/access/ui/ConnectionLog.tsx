@@ -169,8 +169,8 @@ export function ConnectionLog({ project, cluster }: { project: string; cluster: 
                 />
                 {logins.some((e) => !e.user) ? (
                   <Sentence tone="idle">
-                    If a client of MariaDB or MySQL uses TLS, its user is unknown, and so is whether
-                    its login succeeded.
+                    Mainstay could not read some logins, for example just after its start. Their
+                    user is unknown, and so is whether they succeeded.
                   </Sentence>
                 ) : null}
               </>

@@ -26,11 +26,12 @@ fn a_login_is_recorded_with_user_and_address(engine: &'static str) {
     assert!(users[1]["last_login_at"].is_null(), "{users}");
     assert_eq!(users[1]["last_login_certain"], true, "{users}");
 
-    // Only PostgreSQL's TLS ends at the gateway.
+    assert!(!logs_in(&shop, &Credentials { password: "wrong".into(), ..bob.clone() }, true));
+    assert!(m.cli(&["db-user", "list", "shop"])[1]["last_login_at"].is_null());
     assert!(logs_in(&shop, &bob, true));
     let users = m.cli(&["db-user", "list", "shop"]);
-    assert_eq!(users[1]["last_login_at"].is_string(), shop.is_postgres(), "{users}");
-    assert_eq!(users[1]["last_login_certain"], shop.is_postgres(), "{users}");
+    assert_eq!(users[1]["last_login_address"], "127.0.0.1", "{users}");
+    assert_eq!(users[1]["last_login_certain"], true, "{users}");
 }
 
 fn logs_in(shop: &Shop, user: &Credentials, has_tls: bool) -> bool {
