@@ -177,8 +177,12 @@ pub async fn recover_cluster(call: Call, request: dto::Recover) -> Result<Plan> 
     };
     let preview = call.preview(preview_recovery(&call.app, &request)).await?;
     Ok(Plan::new(preview, async move {
-        let (restore, operation) =
-            recover(&call.app, &call.actor, &call.project.id, request).await?;
+        let started = recover(&call.app, &call.actor, &call.project.id, request).await;
+        // The preview warns of an engine that can be installed, so a dry run is not refused for it.
+        if call.is_dry_run() && started.as_ref().is_err_and(|e| e.install.is_some()) {
+            return Reply::data(());
+        }
+        let (restore, operation) = started?;
         call.on("cluster", restore.target.as_str(), &restore.target_name);
         Ok(Reply::creating(operation, "restore", restore.id.as_str()))
     }))
