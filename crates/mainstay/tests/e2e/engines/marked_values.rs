@@ -5,8 +5,8 @@ use super::keycloak::Admin;
 use crate::support::{
     Credentials, Mainstay,
     audience::{
-        Audience, PASSWORD, VALUE, add_assertion, assert_failure_quotes_value,
-        assert_log_has_value, fail_assertion, test_with_assertions,
+        Audience, PASSWORD, VALUE, assert_failure_quotes_value, assert_log_has_value,
+        fail_assertion, test_with_assertions,
     },
     clients::{Client, curl, etcdctl, run_when_unlocked, start_with_engine},
 };
@@ -146,8 +146,9 @@ fn opensearch() {
     assert_eq!(impostor.http("GET", "/customers", ""), None);
     fail_assertion(&m, &backup, "count customers", VALUE);
     // The server's refusal of this query quotes the value.
-    add_assertion(&m, "refused", &format!("count customers ({VALUE}"), "1");
-    assert_ne!(m.try_cli(&["backup", "test", &backup]).code, 0);
+    let query = format!("count customers ({VALUE}");
+    let add = ["--add", "refused", "--query", &query, "--expect", "equals 1"];
+    assert_failure_quotes_value(&m, &[&["cluster", "assertions", "shop"], &add[..]].concat());
     audience.assert_sees_no_marks(&m);
 }
 

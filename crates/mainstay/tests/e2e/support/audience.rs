@@ -18,7 +18,7 @@ use std::{
 pub const VALUE: &str = "marked-value";
 pub const PASSWORD: &str = "marked-password";
 
-pub fn add_assertion(m: &Mainstay, name: &str, query: &str, expected: &str) {
+fn add_assertion(m: &Mainstay, name: &str, query: &str, expected: &str) {
     let expect = format!("equals {expected}");
     m.cli(&["cluster", "assertions", "shop", "--add", name, "--query", query, "--expect", &expect]);
 }
