@@ -152,12 +152,8 @@ impl Agent {
                 format!("{} does not support queries here", engine.info().title),
             )
         };
-        engine
-            .capabilities()
-            .assertion_queries
-            .ok_or_else(unsupported)?
-            .run_query(&source, &verb.query, QUERY_TIMEOUT)
-            .await
+        let queries = engine.capabilities().assertion_queries.ok_or_else(unsupported)?;
+        super::checks::run_query(queries, &source, &verb.query, QUERY_TIMEOUT).await
     }
 
     /// Exports a table, and sends the file as chunks while it is written.

@@ -10,7 +10,7 @@ use crate::{
     text,
 };
 use mainstay_drivers::{
-    engine::{Exposure, NOT_THERE, Node},
+    engine::{AssertionQueries, Exposure, NOT_THERE, Node},
     progress::Progress,
     runtime::InstanceId,
 };
@@ -37,6 +37,19 @@ pub(crate) fn restore_test_timeout(bytes: u64) -> Duration {
     Duration::from_secs(3600 + bytes / SLOW_BYTES_PER_SECOND)
 }
 
+/// Runs a user's query. An engine's error can quote that query or a row, so it is marked.
+pub(super) async fn run_query(
+    queries: &dyn AssertionQueries,
+    node: &Node,
+    query: &str,
+    timeout: Duration,
+) -> Result<String> {
+    queries.run_query(node, query, timeout).await.map_err(|mut e| {
+        e.message = Sensitive(&e.message).to_string();
+        e
+    })
+}
+
 impl Agent {
     /// Runs a user's assertions on a live node.
     pub(crate) async fn run_assertions(
@@ -60,7 +73,7 @@ impl Agent {
             return Ok(Done {});
         };
         for assertion in &verb.assertions {
-            match queries.run_query(&node, &assertion.query, VALIDATION_TIMEOUT).await {
+            match run_query(queries, &node, &assertion.query, VALIDATION_TIMEOUT).await {
                 Err(e) if e.kind == ErrorKind::Invalid || e.code == ErrorCode::EngineRefused => {
                     return Err(Error::invalid(
                         "query",
@@ -148,7 +161,7 @@ impl Agent {
         for assertion in assertions {
             progress.start_phase(&format!("asking: {}", assertion.name));
             let name = assertion.check_name();
-            checks.push(match queries.run_query(node, &assertion.query, QUERY_TIMEOUT).await {
+            checks.push(match run_query(queries, node, &assertion.query, QUERY_TIMEOUT).await {
                 Ok(answer) => {
                     let (ok, detail) = assertion.expect.evaluate(&answer);
                     Check::new(&name, ok, detail)
@@ -161,7 +174,7 @@ impl Agent {
                 }
                 // On the temporary instance, the result is then unknown, not wrong.
                 Err(e) if node.exposure == Exposure::Isolated && !is_data_error(&e) => {
-                    Check::skipped(&name, format!("not checked: {}", Sensitive(&e.message)))
+                    Check::skipped(&name, format!("not checked: {}", e.message))
                 }
                 Err(e) => {
                     let detail = format!("expected: {}; {}", assertion.expect, e.message);

@@ -3,6 +3,7 @@
 //! A part is the backup of one shard, in its own directory of the snapshot. A backup that is not
 //! sharded has a single part. `slots` are the hash slots that the restored node will serve.
 
+use super::checks::{QUERY_TIMEOUT, run_query};
 use crate::agent::Agent;
 use mainstay_drivers::{engine::Node, sharding::RestoredShard};
 use mainstay_model::{
@@ -107,9 +108,7 @@ impl Agent {
                     let queries = self.capability(&node.plan, "assertions", |capabilities| {
                         capabilities.assertion_queries
                     })?;
-                    let answer = queries
-                        .run_query(node, &assertion.query, super::checks::QUERY_TIMEOUT)
-                        .await;
+                    let answer = run_query(queries, node, &assertion.query, QUERY_TIMEOUT).await;
                     answers.insert(
                         assertion.name.to_string(),
                         answer

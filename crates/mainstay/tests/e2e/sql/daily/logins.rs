@@ -39,7 +39,8 @@ fn logs_in(shop: &Shop, user: &Credentials, has_tls: bool) -> bool {
     match (shop.engine, has_tls) {
         ("postgres", true) => client.env("PGSSLMODE", "require"),
         ("postgres", false) => client.env("PGSSLMODE", "disable"),
-        ("mariadb", true) => client.args(["--ssl", "--skip-ssl-verify-server-cert"]),
+        // Without a CA file, the client checks that the server knows the certificate that it got.
+        ("mariadb", true) => client.args(["--ssl", "--ssl-verify-server-cert"]),
         ("mariadb", false) => client.arg("--skip-ssl"),
         (_, true) => client.arg("--ssl-mode=REQUIRED"),
         (_, false) => client.arg("--ssl-mode=DISABLED"),
