@@ -258,6 +258,20 @@ it('keeps edits of the allow-list over a reload, unless the saved list has chang
   expect(await entry('203.0.113.0/24').count()).toBe(0);
 });
 
+it('returns to the form of a database user after a refusal', async ({ page }) => {
+  world.cli('db-user', 'create', 'shop', 'analyst', '--access', 'read-only');
+  expectComplaints(page, /status of 422/);
+  await page.goto('/p/default/clusters/shop/users');
+  await page.getByRole('button', { name: 'More actions for user analyst' }).click();
+  await page.getByRole('menuitem', { name: 'Change access and limits…' }).click();
+  const timeout = textbox(page, 'Statement timeout in seconds');
+  await textbox(page, 'Connection limit').fill('5');
+  await timeout.fill('900000');
+  await page.getByRole('button', { name: 'Review change' }).click();
+  await expect.poll(() => timeout.getAttribute('aria-invalid'), { timeout: 20_000 }).toBe('true');
+  expect(await textbox(page, 'Connection limit').inputValue()).toBe('5');
+});
+
 const MIGRATION = '/p/default/clusters/shop?dialog=migrate';
 
 it('takes the encryption of a migration from a pasted URL', async ({ page }) => {

@@ -152,3 +152,65 @@ it('cancels a throttled backup at once, and says so in its drawer', async () => 
   await drawer.getByRole('status', { name: 'Cancelled' }).waitFor(SOON);
   await world.close(page);
 });
+
+it('undoes no change that arrives while a form is open', async () => {
+  world.cli(
+    'schedule',
+    'set',
+    'shop',
+    '--name',
+    'shared',
+    '--days',
+    'sun',
+    '--retention-days',
+    '7',
+  );
+  const page = await openLive('clusters/shop/backups');
+  await page.getByRole('button', { name: 'Edit the schedule shared' }).click();
+  const form = new Asking(page, 'Edit the schedule shared');
+  await form.dialog.getByLabel('Latest backups to keep').fill('5');
+  world.cli(
+    'schedule',
+    'set',
+    'shop',
+    '--name',
+    'shared',
+    '--days',
+    'sun',
+    '--retention-days',
+    '90',
+  );
+  await expect.poll(() => form.dialog.getByLabel('Keep for').inputValue(), SOON).toMatch(/^90/);
+  await form.confirm('Save schedule');
+  const schedules = json<{ name: string; retention: object }[]>('schedule', 'list', 'shop');
+  expect(schedules.find(({ name }) => name === 'shared')?.retention).toMatchObject({
+    days: 90,
+    keep_last: 5,
+  });
+  await world.close(page);
+});
+
+it('keeps the edits of an allow-list that another user changes', async () => {
+  const page = await openLive('clusters/shop/access');
+  await page.getByRole('textbox', { name: 'Address or range' }).fill('203.0.113.0/24');
+  await page.keyboard.press('Enter');
+  world.cli('cluster', 'allow', 'shop', '--add', '127.0.0.0/8', '--yes');
+  await page.getByRole('button', { name: 'Remove 127.0.0.0/8' }).waitFor(SOON);
+  await page.getByRole('button', { name: 'Review and apply (1 change)' }).click();
+  await new Asking(page, 'Change who may connect to shop').confirm('Apply 1 change');
+  const saved = () =>
+    json<{ allow_list: { cidr: string }[] }>('cluster', 'show', 'shop').allow_list.map(
+      ({ cidr }) => cidr,
+    );
+  await expect.poll(saved, SOON).toEqual(['127.0.0.0/8', '203.0.113.0/24']);
+  await world.close(page);
+});
+
+it('follows a change of the own role', async () => {
+  const page = await world.joinAs('viewer');
+  await page.goto('/p/default/clusters/shop/access');
+  await page.getByRole('table', { name: 'Addresses that may connect' }).waitFor();
+  world.cli('member', 'role', 'viewer@example.org', 'admin', '--yes');
+  await page.getByRole('textbox', { name: 'Address or range' }).waitFor(SOON);
+  await world.close(page);
+});

@@ -5,6 +5,7 @@ import { Clusters } from './pages/clusters';
 import { Mouse } from './pages/mouse';
 import { inspect, visit, type Stop } from './tour/guide';
 import { ADMIN_QUERY_PAGES, QUERY_PAGES } from './tour/queries';
+import { typeIntoFields } from './tour/typing';
 import { expectComplaints, ownWorld, saw, until } from './world';
 
 const world = ownWorld('administrator', ['--query-interval=10s']);
@@ -64,6 +65,10 @@ it('asks an administrator for the values that a plan needs', async () => {
   await tour(page, 'admin', [...QUERY_PAGES, ...ADMIN_QUERY_PAGES]);
   await visit(page, QUERY_PAGES.find(([name]) => name === 'query-values') as Stop);
   const plan = page.getByRole('region', { name: 'Plan' });
+  await plan.getByText('Use another text').click();
+  expect(await typeIntoFields(page)).toEqual({ faults: [], hasTyped: true });
+  // Typing a statement has removed the fields for the values.
+  await new Mouse(page).press('Show plan');
   await plan.getByRole('textbox', { name: /interval \$1/ }).fill('2 days');
   await new Mouse(page).press('Show plan');
   await plan.getByRole('listitem').filter({ hasText: 'Result' }).waitFor();

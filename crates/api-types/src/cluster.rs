@@ -474,6 +474,9 @@ pub struct AllowList {
     pub allow_list: Vec<AllowEntry>,
     /// Whether every IPv4 address can connect.
     pub open: bool,
+    /// IP address from which the caller would connect to this cluster. `null` if it is unknown.
+    #[serde(default)]
+    pub your_address: Option<String>,
 }
 
 /// Engine parameters to change.

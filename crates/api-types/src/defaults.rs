@@ -22,4 +22,8 @@ pub struct Defaults {
     pub pool_size: u32,
     /// Most machines that Mainstay rents from one provider.
     pub max_machines: u32,
+    /// Longest life of the copies that a limited token creates, such as `7d`.
+    pub copy_max_expires: String,
+    /// Most copies that a limited token has at a time.
+    pub max_copies: u32,
 }

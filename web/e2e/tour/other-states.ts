@@ -1,6 +1,7 @@
 import type {
   Alert,
   Cluster,
+  ClusterObjects,
   ClusterTls,
   Host,
   MigrationPlan,
@@ -91,6 +92,16 @@ const REPLACED: Record<string, object> = {
   } satisfies ClusterTls,
   'second-factor-policy': { required: true, users_without: [] } satisfies SecondFactorPolicy,
   'session/sso/look': { name: 'Keycloak', required: false },
+  'clusters/kept/objects': {
+    kind: 'topics',
+    topics: [],
+    queues: [],
+    indices: [],
+    consumer_lags: [],
+    omitted: 0,
+    omitted_lags: 0,
+    warnings: [],
+  } satisfies ClusterObjects,
   'migrations/check': {
     cluster: 'kept',
     possible: true,
@@ -127,7 +138,12 @@ const CHANGED: Changes = {
   engines: ({ items }) => ({
     items: items.map((engine) =>
       engine.name === 'postgres'
-        ? { ...engine, versions: ['99', ...(engine.versions as string[])] }
+        ? {
+            ...engine,
+            versions: ['99', ...(engine.versions as string[])],
+            capabilities: [...(engine.capabilities as string[]), 'topics'],
+            migration: { ...(engine.migration as object), takes_options: true },
+          }
         : engine,
     ),
   }),
@@ -173,6 +189,13 @@ export const OTHER_DIALOGS: Stop[] = [
   ['cluster-reindex', 'clusters/kept', 'Rebuild indexes…'],
   ['upgrade-plan', 'clusters/kept', ...upgrade],
   ['upgrade-window', 'clusters/kept', ...upgrade, 'In a maintenance window'],
+  [
+    'migration-options',
+    'clusters/kept',
+    menu('kept'),
+    'Migrate a database…',
+    see('Do not enter secrets here'),
+  ],
   ['migration-validation', 'clusters/kept', ...checkSource],
   // A migration stays in the cluster's bar, and a running one takes the place of the form.
   ['migration-done', 'clusters/kept', ...checkSource, 'Start migration', see('Writes were paused')],
@@ -189,6 +212,7 @@ export const OTHER_DIALOGS: Stop[] = [
 
 export const OTHER_PAGES: Stop[] = [
   ['overview-of-shards', 'clusters/sessions', see('Change shards…')],
+  ['topics', 'clusters/kept/topics', (page) => page.getByLabel('Filter by name').waitFor()],
   ['user-menu', 'bin', /^You: /],
   ['connection', 'bin', /^Connection: /, see('Reconnect now')],
 ];

@@ -80,6 +80,19 @@ export const PAGES: Stop[] = [
   ['top-queries', `${KEPT}/activity?view=queries`],
   ['largest', `${KEPT}/activity?view=largest`],
   ['restores', 'clusters/sessions/restores'],
+  [
+    'pooling',
+    `${KEPT}/settings`,
+    (page) => page.getByRole('radio', { name: /^Session/ }).click(),
+    see('Pool size'),
+  ],
+  ['parameters', `${KEPT}/settings`, /^Memory/],
+  [
+    'me-new-email',
+    '/me',
+    fill('E-mail', 'other@example.org'),
+    see('Required to change your e-mail'),
+  ],
   ['cluster-deleted', 'clusters/old', see('old was deleted')],
   ['cluster-missing', 'clusters/nowhere', see('There is no cluster named')],
   ...['me', 'users', 'sso', 'cli-login', 'nowhere', 'sign-in', 'welcome'].map((path): Stop => [
@@ -132,6 +145,13 @@ export const CLUSTER_DIALOGS: Stop[] = [
   ['cluster-shards', 'clusters/sessions', menu('sessions'), /shards…$/],
   ['cluster-refresh', 'clusters/staging', menu('staging'), 'Refresh copy…'],
   ['cluster-expiry', 'clusters/staging', 'Change expiry or refresh…'],
+  [
+    'cluster-refresh-times',
+    'clusters/staging',
+    'Change expiry or refresh…',
+    select('Refresh', 'custom'),
+  ],
+  ['cluster-restart-in-window', KEPT, menu('kept'), 'Restart…', 'In a maintenance window'],
   ['node', `${KEPT}/nodes?node=kept-1`],
   ...each('node', `${KEPT}/nodes`, ['Promote…', 'Restart…', 'Remove…'], menu('kept-2')),
   ...each(
@@ -170,6 +190,7 @@ export const CLUSTER_DIALOGS: Stop[] = [
   ['database-create', `${KEPT}/databases`, 'Create database'],
   ['database-delete', `${KEPT}/databases`, menu('database reports'), 'Delete…'],
   ['user-create', `${KEPT}/users`, 'Create user'],
+  ['user-create-with-keys', 'clusters/sessions/users', 'Create user'],
   ...each(
     'user',
     `${KEPT}/users`,
@@ -238,7 +259,7 @@ export const PROJECT_DIALOGS: Stop[] = [
     menu('local'),
   ),
   ...each('hosts', 'hosts', ['Add host', 'Add provider']),
-  ...each('hosts-add', 'hosts', ['Private key', 'With a command'], 'Add host'),
+  ...each('hosts-add', 'hosts', ['Private key', 'Password', 'With a command'], 'Add host'),
   ['provider-add-ec2', 'hosts', 'Add provider', select('Type', 'ec2')],
   ['host-edit', 'hosts', menu('.*'), 'Edit…'],
   ...each('alerts', 'alerts', ['Thresholds…', 'Add channel', 'Add heartbeat']),
@@ -345,6 +366,7 @@ export const LAST_DIALOGS: Stop[] = [
     'Review…',
   ],
   ['table-copy', BACKUPS, ...openBackup, /^Copy .*orders to a cluster/],
+  ['keys-copy', 'clusters/sessions/backups', BACKUP, 'Browse…', 'Open backup', 'Copy keys…'],
   [
     'sign-in-again',
     'clusters',

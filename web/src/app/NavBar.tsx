@@ -2,7 +2,13 @@ import { Link } from '@tanstack/react-router';
 import { groups, type Noun } from './nav';
 import classes from './NavBar.module.css';
 
-export function NavBar({ project }: { project: string }) {
+interface Props {
+  project: string;
+  /** Called for every click on an entry, also on that of the current page. */
+  onNavigate: () => void;
+}
+
+export function NavBar({ project, onNavigate }: Props) {
   return groups.map(({ title, nouns }) => (
     <div key={title}>
       <div className={classes.title} aria-hidden>
@@ -11,7 +17,7 @@ export function NavBar({ project }: { project: string }) {
       <ul className={classes.list} aria-label={title}>
         {nouns.map((noun) => (
           <li key={noun.path}>
-            <Entry noun={noun} project={project} />
+            <Entry noun={noun} project={project} onNavigate={onNavigate} />
           </li>
         ))}
       </ul>
@@ -19,13 +25,14 @@ export function NavBar({ project }: { project: string }) {
   ));
 }
 
-function Entry({ noun, project }: { noun: Noun; project: string }) {
+function Entry({ noun, project, onNavigate }: Props & { noun: Noun }) {
   const { icon: Icon, Mark } = noun;
   return (
     <Link
       to={`/p/$project/${noun.path}` as '/p/$project/clusters'}
       params={{ project }}
       className={classes.link}
+      onClick={onNavigate}
       activeProps={{ 'aria-current': 'page' }}
     >
       <Icon size={20} stroke={1.75} aria-hidden />

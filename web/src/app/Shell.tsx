@@ -33,7 +33,8 @@ import classes from './Shell.module.css';
  */
 export function Shell() {
   const { project: requested } = useParams({ strict: false });
-  const { data: me } = useQuery(meQuery);
+  // Another user can change this one's roles, and no event says so.
+  const { data: me } = useQuery({ ...meQuery, refetchInterval: 10_000 });
   const roles = me?.roles ?? [];
   const isMissing = requested !== undefined && me !== undefined && !roleIn(roles, requested);
   const project = requested === undefined || isMissing ? homeProject(roles) : requested;
@@ -97,7 +98,7 @@ export function Shell() {
         </AppShell.Header>
         <AppShell.Navbar className={classes.navbar} aria-label="Main">
           <ProjectSwitcher project={standing.project} />
-          {project ? <NavBar project={project} /> : null}
+          {project ? <NavBar project={project} onNavigate={close} /> : null}
         </AppShell.Navbar>
         <AppShell.Main>
           {project ? <OfflineBar project={project} /> : null}

@@ -4,7 +4,7 @@ use crate::{
     requests::{
         backups::{pitr, schedules},
         call::{Call, Reply, Visitor},
-        clusters::maintenance_window,
+        clusters::{copy_tokens, maintenance_window},
     },
     services::{backups, clusters::plans, hosts::engines},
 };
@@ -41,5 +41,7 @@ pub async fn show_defaults(visitor: Visitor) -> Result<dto::Defaults> {
         maintenance_window: maintenance_window::DEFAULT_WINDOW.into(),
         pool_size: pooling::DEFAULT_SIZE,
         max_machines: provider::DEFAULT_MAX_MACHINES,
+        copy_max_expires: copy_tokens::DEFAULT_LIFETIME.into(),
+        max_copies: copy_tokens::DEFAULT_MAX_COPIES,
     })
 }

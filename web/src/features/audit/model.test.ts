@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { actorName } from '~/shared/lib/actor';
-import { actionTitle, pieces, span } from './model';
+import { actionTitle, entryTitle, pieces, span } from './model';
 
 it('reads actions and actors as words', () => {
   expect(actionTitle('setSchedule')).toBe('Set schedule');
@@ -52,4 +52,10 @@ it('asks for the days of the reader, the last one whole', () => {
   const { since, until } = span({ from: '2026-11-20', until: '2026-11-20' });
   expect(Date.parse(until!) - Date.parse(since!)).toBe(86_400_000);
   expect(span({})).toEqual({});
+});
+
+it('does not call a count of missing rows a change', () => {
+  const title = (count_only: boolean) =>
+    entryTitle({ action: 'addMissingRows', changes: { count_only } });
+  expect([title(true), title(false)]).toEqual(['Count missing rows', 'Add missing rows']);
 });

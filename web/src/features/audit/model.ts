@@ -42,6 +42,11 @@ export function actionTitle(action: string): string {
   return words.charAt(0).toUpperCase() + words.slice(1);
 }
 
+/** The title of an entry. A request that only counts missing rows has the same action as one that adds them. */
+export function entryTitle(entry: { action: string; changes?: Record<string, unknown> }): string {
+  return entry.changes?.['count_only'] === true ? 'Count missing rows' : actionTitle(entry.action);
+}
+
 export const objectKindTitle = (kind: string): string =>
   kind === 'notifier' ? 'notification channel' : kind.replaceAll('_', ' ');
 

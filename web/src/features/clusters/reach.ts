@@ -7,6 +7,8 @@ export function describeAccess(cluster: Cluster): { tone: Tone; text: string } {
   switch (cluster.access) {
     case 'allow_list': {
       const listed = count(cluster.allow_list.length, 'address or range', 'addresses or ranges');
+      if (cluster.endpoints.read_write.local)
+        return { tone: 'idle', text: `Only this server can connect, from ${listed}` };
       return { tone: 'good', text: `Only ${listed} can connect` };
     }
     case 'local':

@@ -1,5 +1,6 @@
 import { useEffect, useState, type Dispatch, type SetStateAction } from 'react';
 import { isProblem } from '~/api/problem';
+import { isEqual, rebase } from './rebase';
 
 const PREFIX = 'mainstay-draft:';
 /** Matches a private key or a URL with a login, which may be pasted into a field that is not meant for secrets. */
@@ -32,18 +33,16 @@ function load<T>(key: string, initial: T, secrets: readonly string[]): T {
   return secrets.length > 0 ? { ...initial, ...stored.value } : stored.value;
 }
 
-/**
- * The state of a form that survives a reload and the browser's Back button. Any other way of closing the form discards it. `name` is
- * unique on the page. The properties that `secrets` names are never stored.
- */
-export function useDraft<T>(
+type Secrets<T> = readonly string[] | ((draft: T) => readonly string[]);
+
+/** The state of a form, which is stored while it differs from `first`. */
+function useStoredDraft<T>(
   name: string,
-  initial: T | (() => T),
-  secrets: readonly string[] | ((draft: T) => readonly string[]) = [],
+  first: T,
+  secrets: Secrets<T>,
 ): [T, Dispatch<SetStateAction<T>>] {
   const secretsIn = (value: T) => (typeof secrets === 'function' ? secrets(value) : secrets);
   const [key] = useState(`${PREFIX}${location.pathname}:${name}`);
-  const [first] = useState(initial);
   const [draft, setDraft] = useState(() => load(key, first, secretsIn(first)));
   const base = toJson(first, secretsIn(first));
   const json = toJson(draft, secretsIn(draft));
@@ -66,6 +65,30 @@ export function useDraft<T>(
     };
   }, [key, base, json]);
   return [draft, setDraft];
+}
+
+/**
+ * The state of a form that survives a reload and the browser's Back button. Any other way of closing the form discards it. `name` is
+ * unique on the page. The properties that `secrets` names are never stored.
+ */
+export function useDraft<T>(name: string, initial: T | (() => T), secrets: Secrets<T> = []) {
+  const [first] = useState(initial);
+  return useStoredDraft(name, first, secrets);
+}
+
+/**
+ * A draft of something that the server has. When `saved` changes, what the user has not edited follows it, so that saving the draft
+ * does not undo another user's change. A form that stays open calls the third value after it has saved the draft.
+ */
+export function useEditDraft<T>(name: string, saved: T) {
+  const [base, setBase] = useState(saved);
+  const [draft, setDraft] = useStoredDraft(name, base, []);
+  if (!isEqual(base, saved)) {
+    setDraft(rebase(draft, base, saved));
+    setBase(saved);
+  }
+  const markSaved = () => setBase(draft);
+  return [draft, setDraft, markSaved] as const;
 }
 
 /** Deletes all stored drafts, so that the next user of this tab does not see them. */

@@ -23,7 +23,9 @@ pub async fn show_allow_list(call: Call, id: String) -> Result<Reply> {
     let cluster = call.cluster(&id).await?;
     let etag = cluster_etag(&cluster);
     let open = allow_list::is_open(&cluster.allow_list);
-    Reply::tagged(etag, dto::AllowList { allow_list: cluster.allow_list, open })
+    let your_address =
+        call.actor.client_ip.map(|ip| address_seen_by_endpoint(&cluster, ip).to_string());
+    Reply::tagged(etag, dto::AllowList { allow_list: cluster.allow_list, open, your_address })
 }
 
 /// Replaces the allow list, and warns if that locks out the caller.

@@ -20,8 +20,8 @@ use mainstay_model::{
     cluster_copy::{CopyScope, parse_lifetime},
 };
 
-const DEFAULT_LIFETIME: &str = "7d";
-const DEFAULT_MAX_COPIES: u32 = 20;
+pub(crate) const DEFAULT_LIFETIME: &str = "7d";
+pub(crate) const DEFAULT_MAX_COPIES: u32 = 20;
 
 /// Checks the limits of a new token, and fills in the defaults.
 pub async fn new_scope(

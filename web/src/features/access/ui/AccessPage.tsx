@@ -4,10 +4,9 @@ import { IconTrash } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
 import { useParams } from '@tanstack/react-router';
 import type { AllowEntry, Cluster } from '~/api/schema';
-import { meQuery } from '~/features/auth';
 import { clusterQuery } from '~/features/clusters';
 import { count } from '~/shared/lib/bytes';
-import { useDraft } from '~/shared/lib/draft';
+import { useDraft, useEditDraft } from '~/shared/lib/draft';
 import { useMay } from '~/shared/lib/role';
 import { useTitle } from '~/shared/lib/title';
 import { ErrorCard } from '~/shared/ui/ErrorCard';
@@ -46,11 +45,12 @@ function AllowList({ project, cluster }: { project: string; cluster: string }) {
     );
   return (
     <Editor
-      key={query.data.tag}
+      key={cluster}
       project={project}
       cluster={cluster}
       saved={query.data.allow_list}
       tag={query.data.tag}
+      address={query.data.your_address ?? undefined}
       reload={() => void query.refetch()}
     />
   );
@@ -60,28 +60,26 @@ interface EditorProps {
   project: string;
   cluster: string;
   saved: readonly AllowEntry[];
+  /** The ETag of `saved`. */
   tag?: string;
+  /** The IP address from which the user would connect to the cluster. */
+  address?: string;
   reload: () => void;
 }
 
-/**
- * Edits a local copy of the allow-list, whose changes are applied together. `tag` is the ETag of the `saved` list. It is also this
- * component's key, so the copy starts afresh when the saved list changes.
- */
-function Editor({ project, cluster, saved, tag, reload }: EditorProps) {
-  const [list, setList] = useDraft<readonly AllowEntry[]>('allow-list', saved);
+/** Edits a draft of the allow-list, whose changes are applied together. */
+function Editor({ project, cluster, saved, tag, address, reload }: EditorProps) {
+  const [list, setList, markSaved] = useEditDraft<readonly AllowEntry[]>('allow-list', saved);
   const [reviewing, setReviewing] = useState(false);
-  const { data: me } = useQuery(meQuery);
   const { data: c } = useQuery(clusterQuery(project, cluster));
   const admin = useMay('admin');
   const changed = changes(saved, list);
   const changeCount = howMany(changed);
   const guard = useLeaveGuard(reviewing ? 0 : changeCount);
-  const address = me?.address;
   const remove = (cidr: string) => setList(list.filter((e) => e.cidr !== cidr));
   return (
     <Stack gap="md">
-      {list.length === 0 ? <EmptyListNotice endpoint={c?.endpoints.read_write} /> : null}
+      <ReachNotice endpoint={c?.endpoints.read_write} isListEmpty={list.length === 0} />
       {address ? (
         <Group gap="sm">
           <Text size="sm">
@@ -179,6 +177,7 @@ function Editor({ project, cluster, saved, tag, reload }: EditorProps) {
           local={c?.endpoints.read_write.local ?? false}
           onAdd={() => address && setList([...list, { cidr: address, note: 'mine' }])}
           onClose={() => setReviewing(false)}
+          onApplied={markSaved}
           onStale={reload}
         />
       ) : null}
@@ -187,9 +186,15 @@ function Editor({ project, cluster, saved, tag, reload }: EditorProps) {
   );
 }
 
-/** Says who can connect while the allow-list is empty. That depends on whether the endpoint listens on a local address. */
-function EmptyListNotice({ endpoint }: { endpoint?: Cluster['endpoints']['read_write'] }) {
-  if (!endpoint) return null;
+/** Says who can connect if the allow-list does not decide that: the endpoint has a local address, or the list is empty. */
+function ReachNotice({
+  endpoint,
+  isListEmpty,
+}: {
+  endpoint?: Cluster['endpoints']['read_write'];
+  isListEmpty: boolean;
+}) {
+  if (!endpoint || !(endpoint.local || isListEmpty)) return null;
   const at = `${endpoint.host}:${endpoint.port}`;
   return endpoint.local ? (
     <Sentence tone="idle" banner>

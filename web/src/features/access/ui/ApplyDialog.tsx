@@ -23,6 +23,7 @@ interface Props {
   /** Adds the user's own address to the list. */
   onAdd: () => void;
   onClose: () => void;
+  onApplied: () => void;
   /** Called if the saved list has changed since it was loaded. */
   onStale: () => void;
 }
@@ -38,6 +39,7 @@ export function ApplyDialog({
   local,
   onAdd,
   onClose,
+  onApplied,
   onStale,
 }: Props) {
   const [sure, setSure] = useState(false);
@@ -76,7 +78,13 @@ export function ApplyDialog({
       onConfirm={() =>
         act.mutate(
           { list, tag },
-          { onSuccess: onClose, onError: (e) => isProblem(e, 412) && onStale() },
+          {
+            onSuccess: () => {
+              onApplied();
+              onClose();
+            },
+            onError: (e) => isProblem(e, 412) && onStale(),
+          },
         )
       }
     >

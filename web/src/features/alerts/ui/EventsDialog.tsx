@@ -1,5 +1,5 @@
 import type { Notifier } from '~/api/schema';
-import { useDraft } from '~/shared/lib/draft';
+import { useEditDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { usePatchNotifier } from '../queries';
 import { EventsField } from './EventsField';
@@ -13,7 +13,7 @@ export function EventsDialog({
   notifier: Notifier;
   onClose: () => void;
 }) {
-  const [chosen, setChosen] = useDraft<string[]>(`events-${n.id}`, n.events);
+  const [chosen, setChosen] = useEditDraft<string[]>(`events-${n.id}`, n.events);
   const patch = usePatchNotifier(project, n.id);
   const save = () => patch.mutate({ events: chosen as Notifier['events'] }, { onSuccess: onClose });
   return (

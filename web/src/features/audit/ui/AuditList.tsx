@@ -14,7 +14,7 @@ import { Badge } from '~/shared/ui/StatusBadge';
 import { Time, Unknown } from '~/shared/ui/Time';
 import { clean } from '~/search';
 import { UrlTextInput } from '~/shared/ui/UrlTextInput';
-import { actionTitle, objectKindTitle, pieces, resultLook, span } from '../model';
+import { actionTitle, entryTitle, objectKindTitle, pieces, resultLook, span } from '../model';
 import { auditQuery } from '../queries';
 import type { AuditSearch } from '../search';
 import { EntryDrawer } from './EntryDrawer';
@@ -61,12 +61,12 @@ export function AuditList({ project, search, change, object, isWhole = false }: 
               partial={query.hasNextPage}
               columns={isWhole ? withProject : columns}
               id={(e) => e.id}
-              name={(e) => `${actionTitle(e.action)}, ${e.id}`}
+              name={(e) => `${entryTitle(e)}, ${e.id}`}
               onOpen={show}
               card={(e) => (
                 <>
                   <Group justify="space-between" wrap="nowrap" gap="sm">
-                    <Text fw={500}>{actionTitle(e.action)}</Text>
+                    <Text fw={500}>{entryTitle(e)}</Text>
                     <Badge look={resultLook(e.result)} />
                   </Group>
                   <Text size="sm" c="dimmed">
@@ -121,7 +121,7 @@ const columns: Column<AuditEntry>[] = [
     ),
   },
   { id: 'who', head: 'User', width: 180, cell: (e) => actorName(e.actor) },
-  { id: 'action', head: 'Action', width: 150, cell: (e) => actionTitle(e.action) },
+  { id: 'action', head: 'Action', width: 150, cell: (e) => entryTitle(e) },
   {
     id: 'object',
     head: 'Object',

@@ -1,7 +1,7 @@
 import { Button, Checkbox, Menu, Stack } from '@mantine/core';
 import { useNavigate, useParams, useSearch } from '@tanstack/react-router';
 import { count } from '~/shared/lib/bytes';
-import { useStanding } from '~/shared/lib/role';
+import { useMay, useStanding } from '~/shared/lib/role';
 import { useTitle } from '~/shared/lib/title';
 import { ErrorMessage } from '~/shared/ui/Message';
 import { PageHead } from '~/shared/ui/PageHead';
@@ -19,6 +19,7 @@ export function AuditPage() {
   const search = useSearch({ from: '/shell/p/$project/audit' });
   const navigate = useNavigate({ from: '/p/$project/audit' });
   const { administrator } = useStanding();
+  const mayRead = useMay('admin');
   const verify = useVerifyAudit(project);
   useTitle('Audit', project);
   const { actor, action, object, result } = search;
@@ -31,7 +32,9 @@ export function AuditPage() {
       <PageHead title="Audit">
         <Menu>
           <Menu.Target>
-            <Button variant="default">Export</Button>
+            <Button variant="default" disabled={!mayRead}>
+              Export
+            </Button>
           </Menu.Target>
           <Menu.Dropdown>
             <Menu.Item

@@ -10,7 +10,7 @@ import { Facts } from '~/shared/ui/Facts';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Badge } from '~/shared/ui/StatusBadge';
 import { Time, Unknown } from '~/shared/ui/Time';
-import { actionTitle, objectKindTitle, pieces, resultLook } from '../model';
+import { entryTitle, objectKindTitle, pieces, resultLook } from '../model';
 import classes from './Audit.module.css';
 
 /** The headings for the parts of an entry's detail. */
@@ -38,7 +38,7 @@ export function EntryDrawer({
     <Drawer
       opened={wanted !== undefined}
       onClose={onClose}
-      title={entry ? actionTitle(entry.action) : 'Audit entry'}
+      title={entry ? entryTitle(entry) : 'Audit entry'}
       wide
     >
       {entry ? (
@@ -77,7 +77,7 @@ function Inside({ project, entry: e }: { project: string; entry: AuditEntry }) {
           [
             'Action',
             <span key="a" title={e.action}>
-              {actionTitle(e.action)}
+              {entryTitle(e)}
             </span>,
           ],
         ]}

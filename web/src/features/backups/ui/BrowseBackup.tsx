@@ -16,6 +16,7 @@ import { Loaded } from '~/shared/ui/Loaded';
 import { Message } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
+import { Time } from '~/shared/ui/Time';
 import { pageOf } from '../model';
 import {
   contentsQuery,
@@ -39,13 +40,22 @@ export function BrowseBackup({ project, backup, onClose }: Props) {
   const open = useOpenBackup(project, backup.when);
   const choose = useChoose(project);
   const [key] = useState(newIdempotencyKey);
-  const id = open.data?.id;
+  // After a reload, the panel shows the instance that still runs.
+  const [id, setId] = useDraft<string | undefined>(
+    `opened-${JSON.stringify(backup.when)}`,
+    undefined,
+  );
   const close = () => {
     if (id) choose.mutate({ id, choice: 'cancel' });
     onClose();
   };
   return (
     <Drawer opened onClose={close} title={`Browse a backup of ${backup.cluster}`} wide>
+      {'until' in backup.when ? (
+        <Text c="dimmed" mb="sm">
+          The data is that of <Time at={backup.when.until} as="seconds" />.
+        </Text>
+      ) : null}
       {id ? (
         <Opened project={project} backup={backup} id={id} />
       ) : (
@@ -57,7 +67,10 @@ export function BrowseBackup({ project, backup, onClose }: Props) {
           </Text>
           <ActError error={open.error} />
           <Group>
-            <Button loading={open.isPending} onClick={() => open.mutate(key)}>
+            <Button
+              loading={open.isPending}
+              onClick={() => open.mutate(key, { onSuccess: (operation) => setId(operation.id) })}
+            >
               Open backup
             </Button>
           </Group>

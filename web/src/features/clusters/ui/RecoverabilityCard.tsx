@@ -95,20 +95,22 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
               </LinkButton>
             ) : null}
           </RoleGate>
-          <Text size="sm" c="dimmed" flex="1 1 140px">
-            {awaitsFirstBackup && nextBackupAt ? null : nextBackupAt ? (
-              <>
-                Next backup: <Time at={nextBackupAt} />
-              </>
-            ) : stopped ? (
-              'No backups are made while the cluster is stopped.'
-            ) : schedules && !deleted ? (
-              'No schedule is active. Only manual backups are made.'
-            ) : (
-              ''
-            )}
-          </Text>
-          <CopyButton value={cluster.recoverability.sentence} what="the recovery status" />
+          <Group gap="sm" wrap="nowrap" flex="1 1 200px">
+            <Text size="sm" c="dimmed" flex={1}>
+              {awaitsFirstBackup && nextBackupAt ? null : nextBackupAt ? (
+                <>
+                  Next backup: <Time at={nextBackupAt} />
+                </>
+              ) : stopped ? (
+                'No backups are made while the cluster is stopped.'
+              ) : schedules && !deleted ? (
+                'No schedule is active. Only manual backups are made.'
+              ) : (
+                ''
+              )}
+            </Text>
+            <CopyButton value={cluster.recoverability.sentence} what="the recovery status" />
+          </Group>
         </Group>
       </Stack>
     </Section>

@@ -3,7 +3,7 @@ import { Checkbox, Stack, TextInput } from '@mantine/core';
 import { newIdempotencyKey } from '~/api/client';
 import type { CreateBackup, Group } from '~/api/schema';
 import { useDefaults } from '~/features/defaults';
-import { useDraft } from '~/shared/lib/draft';
+import { useDraft, useEditDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DaysInput } from '~/shared/ui/DaysInput';
 import { errorAt } from '~/shared/ui/FieldError';
@@ -74,7 +74,7 @@ export function BackUpGroupDialog({ project, group, onClose }: Props) {
 }
 
 export function MembersDialog({ project, group, onClose }: Props) {
-  const [members, setMembers] = useDraft(`members-${group.id}`, group.members);
+  const [members, setMembers] = useEditDraft(`members-${group.id}`, group.members);
   const act = useSetMembers(project, group.id);
   const fault = membersFault(members);
   const change = membersChange(group.members, members);

@@ -59,7 +59,7 @@ export function SizeFields({ project, cluster, none, value, error, onChange }: P
             <NumberInput
               label="CPUs"
               hideControls
-              allowNegative={false}
+              clampBehavior="none"
               allowDecimal={false}
               placeholder={now?.cpus.toString()}
               value={value.cpus}

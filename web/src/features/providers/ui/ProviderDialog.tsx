@@ -139,7 +139,7 @@ export function ProviderDialog({
         description="Mainstay never rents more machines than this."
         min={0}
         allowDecimal={false}
-        allowNegative={false}
+        clampBehavior="none"
         value={limit}
         error={errorAt(act.error, 'max_machines')}
         onChange={setLimit}

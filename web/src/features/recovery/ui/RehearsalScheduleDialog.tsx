@@ -1,6 +1,6 @@
 import { Group, NativeSelect } from '@mantine/core';
 import type { Rehearsals } from '~/api/schema';
-import { useDraft } from '~/shared/lib/draft';
+import { useEditDraft } from '~/shared/lib/draft';
 import { serverNow, useNow } from '~/shared/lib/now';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { Time } from '~/shared/ui/Time';
@@ -24,8 +24,8 @@ export function RehearsalScheduleDialog({
   useNow(60_000);
   const storedDays = standing.every_days ?? 0;
   const storedHour = standing.next_at ? new Date(standing.next_at).getHours() : DEFAULT_HOUR;
-  const [days, setDays] = useDraft('rehearsal-days', storedDays);
-  const [hour, setHour] = useDraft('rehearsal-hour', storedHour);
+  const [days, setDays] = useEditDraft('rehearsal-days', storedDays);
+  const [hour, setHour] = useEditDraft('rehearsal-hour', storedHour);
   const act = useScheduleRehearsals();
   const isChanged = days !== storedDays || (days > 0 && hour !== storedHour);
   const choices = intervals(standing.every_days).map((n) => ({

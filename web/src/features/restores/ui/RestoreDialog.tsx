@@ -128,7 +128,7 @@ function RestoreForm({
   const engine = useEngine(project, cluster);
   const [other, setOther] = useDraft('restore-other', '');
   const [method, setMethod] = useState<Method>('beside');
-  const [storage, setStorage] = useState<string>();
+  const [storage, setStorage] = useDraft<string | undefined>('restore-storage', undefined);
   const run = useRestore(project);
   const hasRestorable = backups.some(restorable);
   const window = windowOf(moments);

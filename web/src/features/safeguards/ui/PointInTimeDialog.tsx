@@ -4,7 +4,7 @@ import { isProblem } from '~/api/problem';
 import type { PointInTime } from '~/api/schema';
 import { NoOffsiteWarning, storageNamesQuery } from '~/features/clusters';
 import { useDefaults } from '~/features/defaults';
-import { useDraft } from '~/shared/lib/draft';
+import { useEditDraft } from '~/shared/lib/draft';
 import { useSettled } from '~/shared/lib/settled';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DaysInput } from '~/shared/ui/DaysInput';
@@ -33,7 +33,7 @@ interface Props {
 /** Enables or disables point-in-time recovery, and sets how long and in which storages the WAL archive is kept. */
 export function PointInTimeDialog({ project, cluster, kept, usual, tag, onStale, onClose }: Props) {
   const defaults = useDefaults();
-  const [draft, setDraft] = useDraft('pitr', () => keepingDraft(kept, usual, defaults.pitr_days));
+  const [draft, setDraft] = useEditDraft('pitr', keepingDraft(kept, usual, defaults.pitr_days));
   const { data: storages } = useQuery(storageNamesQuery(project));
   const set = useSetKeeping(project, cluster);
   const fieldErrors = draft.on ? keepingFaults(draft) : {};

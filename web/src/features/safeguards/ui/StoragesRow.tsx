@@ -3,7 +3,7 @@ import { MultiSelect } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { Cluster } from '~/api/schema';
 import { NoOffsiteWarning, storageNamesQuery } from '~/features/clusters';
-import { useDraft } from '~/shared/lib/draft';
+import { useEditDraft } from '~/shared/lib/draft';
 import { sameStorages } from '~/shared/lib/storageList';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActButton } from '~/shared/ui/RoleGate';
@@ -35,7 +35,7 @@ export function StoragesRow({ project, cluster }: Props) {
 
 function StoragesDialog({ project, cluster, onClose }: Props & { onClose: () => void }) {
   const current = cluster.storages ?? [];
-  const [chosen, setChosen] = useDraft('backup-storages', current);
+  const [chosen, setChosen] = useEditDraft('backup-storages', current);
   const { data: all } = useQuery(storageNamesQuery(project));
   const act = useSetStorages(project, cluster.name);
   const fault = chosen.length === 0 ? 'Choose at least one storage.' : undefined;

@@ -17,7 +17,7 @@ import { clustersQuery, storageNamesQuery, useEngine } from '~/features/clusters
 import { CopyDays } from '~/features/copies';
 import { useDefaults } from '~/features/defaults';
 import { count } from '~/shared/lib/bytes';
-import { useDraft } from '~/shared/lib/draft';
+import { useEditDraft } from '~/shared/lib/draft';
 import { isSent } from '~/shared/lib/sent';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DaysInput } from '~/shared/ui/DaysInput';
@@ -95,7 +95,8 @@ function ScheduleForm({
   mayStop,
 }: Props & { storages: readonly string[]; usual: readonly string[]; mayStop: boolean }) {
   const defaults = useDefaults();
-  const [draft, setDraft] = useDraft<Draft>(`schedule-${of.name}-${schedule?.name ?? ''}`, () =>
+  const [draft, setDraft] = useEditDraft<Draft>(
+    `schedule-${of.name}-${schedule?.name ?? ''}`,
     draftOf(schedule, browserZone, usual, defaults),
   );
   const [tried, setTried] = useState(false);

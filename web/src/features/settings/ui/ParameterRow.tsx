@@ -1,6 +1,7 @@
 import { useState } from 'react';
 import { Button, Select, TextInput } from '@mantine/core';
 import type { Parameter } from '~/api/schema';
+import { errorAt } from '~/shared/ui/FieldError';
 import { fault, rangeOf } from '../model';
 import classes from './SettingsPage.module.css';
 
@@ -11,17 +12,27 @@ interface Props {
   /** The user's unsaved value. It is `null` after a reset to the default, and `undefined` if the user has not changed the field. */
   draft?: string | null;
   readOnly: boolean;
+  /** The server's refusal of the edited settings. */
+  refusal?: unknown;
   change: (value: string | null) => void;
 }
 
-export function ParameterRow({ parameter: p, set, draft, readOnly: mayNotEdit, change }: Props) {
+export function ParameterRow({
+  parameter: p,
+  set,
+  draft,
+  readOnly: mayNotEdit,
+  refusal,
+  change,
+}: Props) {
   const readOnly = mayNotEdit || p.creation_only === true;
   // The value is validated only after the text field has lost the focus once.
   const [checked, setChecked] = useState(false);
   const now = set ?? p.default;
   const value = draft === undefined ? now : (draft ?? p.default);
   const changed = value !== now;
-  const error = checked && changed && draft !== null ? fault(p, value) : undefined;
+  const ownFault = checked && changed && draft !== null ? fault(p, value) : undefined;
+  const error = ownFault ?? (changed ? errorAt(refusal, `settings.${p.name}`) : undefined);
   const choices =
     p.kind.type === 'boolean'
       ? ['on', 'off']

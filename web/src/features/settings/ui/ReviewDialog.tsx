@@ -13,7 +13,8 @@ interface Props {
   changes: readonly Changed[];
   /** The ETag of the settings that were edited. */
   tag?: string;
-  onClose: () => void;
+  /** Gets the server's refusal, if there was one. */
+  onClose: (error: unknown) => void;
   onDone: () => void;
   /** Called if somebody else has changed the settings, so that the caller loads them again. */
   onStale: () => void;
@@ -30,7 +31,7 @@ export function ReviewDialog({ project, cluster, changes, tag, onClose, onDone, 
   return (
     <ConfirmDialog
       opened
-      onClose={onClose}
+      onClose={() => onClose(act.error ?? error)}
       title={`Change settings of ${cluster}`}
       action="Apply"
       busy={act.isPending}

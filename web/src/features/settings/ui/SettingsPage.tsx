@@ -123,6 +123,7 @@ function Editor({
     toggled?: Record<string, boolean>;
   }>({});
   const [reviewing, setReviewing] = useState(false);
+  const [refusal, setRefusal] = useState<unknown>();
   const [showsAdvanced, setShowsAdvanced] = useState(false);
   const admin = useMay('admin');
   const isListed = (name: string) => listed.some((p) => p.name === name);
@@ -251,7 +252,11 @@ function Editor({
                         set={settings[p.name]}
                         draft={draft[p.name]}
                         readOnly={!admin}
-                        change={(value) => setDraft({ ...draft, [p.name]: value })}
+                        refusal={reviewing ? undefined : refusal}
+                        change={(value) => {
+                          setDraft({ ...draft, [p.name]: value });
+                          setRefusal(undefined);
+                        }}
                       />
                     ))}
                   </ul>
@@ -267,7 +272,10 @@ function Editor({
           cluster={cluster}
           changes={changes}
           tag={tag}
-          onClose={() => setReviewing(false)}
+          onClose={(error) => {
+            setReviewing(false);
+            setRefusal(error);
+          }}
           onDone={() => {
             setReviewing(false);
             setDraft({});

@@ -1,7 +1,7 @@
 import { NumberInput } from '@mantine/core';
 import type { Storage } from '~/api/schema';
 import { megabytesPerSecondOf } from '~/shared/lib/amounts';
-import { useDraft } from '~/shared/lib/draft';
+import { useEditDraft } from '~/shared/lib/draft';
 import { AmountInput } from '~/shared/ui/AmountInput';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { errorAt } from '~/shared/ui/FieldError';
@@ -18,7 +18,7 @@ export function LimitsDialog({
   storage: Storage;
   onClose: () => void;
 }) {
-  const [draft, setDraft] = useDraft(`limits-${storage.name}`, () => limitsDraft(storage));
+  const [draft, setDraft] = useEditDraft(`limits-${storage.name}`, limitsDraft(storage));
   const act = useSetStorage(project, storage.name);
   const fieldErrors = limitsFaults(draft);
 

@@ -9,6 +9,7 @@ import {
 import { useQuery } from '@tanstack/react-query';
 import type { CopyLimits } from '~/api/schema';
 import { clustersQuery, enginesQuery } from '~/features/clusters';
+import { useDefaults } from '~/features/defaults';
 import { PlanSelect } from '~/features/maintenance';
 import { errorAt } from '~/shared/ui/FieldError';
 import { limitFaults } from '../model';
@@ -23,6 +24,7 @@ interface Props {
 
 /** The limits of a token for masked copies. An empty field gets the server's default. */
 export function LimitFields({ project, value, showFaults, error, onChange }: Props) {
+  const defaults = useDefaults();
   const engines = useQuery(enginesQuery(project)).data?.items ?? [];
   const clusters = useQuery(clustersQuery(project)).data?.items ?? [];
   const maskable = clusters.filter((c) =>
@@ -78,15 +80,15 @@ export function LimitFields({ project, value, showFaults, error, onChange }: Pro
         <PlanSelect project={project} none="Any plan" {...field('plan')} />
         <TextInput
           label="Copies expire within"
-          placeholder="7 days"
+          placeholder={defaults.copy_max_expires}
           {...field('max_expires')}
           autoComplete="off"
         />
         <NumberInput
           label="Copies at a time"
-          placeholder="20"
+          placeholder={String(defaults.max_copies)}
           hideControls
-          allowNegative={false}
+          clampBehavior="none"
           allowDecimal={false}
           value={value.max_copies ?? ''}
           error={refused('max_copies')}

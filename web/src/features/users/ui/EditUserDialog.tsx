@@ -1,7 +1,7 @@
 import { useState } from 'react';
 import { useQuery } from '@tanstack/react-query';
 import type { DbUser } from '~/api/schema';
-import { useDraft } from '~/shared/lib/draft';
+import { useEditDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { formFault, formOf, patchOf } from '../model';
 import { changePlanQuery, type Place } from '../queries';
@@ -18,7 +18,7 @@ export function EditUserDialog({
   user,
   onClose,
 }: Place & { scope: Scope; user: DbUser; onClose: () => void }) {
-  const [form, setForm] = useDraft(`db-user-edit-${user.name}`, () => formOf(user));
+  const [form, setForm] = useEditDraft(`db-user-edit-${user.name}`, formOf(user));
   const [isReviewed, setReviewed] = useState(false);
   const patch = patchOf(user, form);
   // The plan is first requested without accepting vulnerabilities. If the server refuses it for that reason, the form stays open until the user
@@ -29,7 +29,8 @@ export function EditUserDialog({
   });
   const consent = useConsent(unaccepted.error);
   const needsConsent = consent.isRefused && !consent.request.accept_vulnerabilities;
-  if (isReviewed && !needsConsent)
+  const refusal = isReviewed && !consent.isRefused ? unaccepted.error : null;
+  if (isReviewed && !needsConsent && !refusal)
     return (
       <ChangeDialog
         project={project}
@@ -45,14 +46,19 @@ export function EditUserDialog({
       title={`Access and limits of ${user.name}`}
       action="Review change"
       blocked={Object.keys(patch).length > 0 ? formFault(form) : 'Nothing is changed yet.'}
-      onConfirm={() => setReviewed(true)}
+      error={refusal}
+      onConfirm={() => (refusal ? void unaccepted.refetch() : setReviewed(true))}
     >
       <UserFields
         project={project}
         cluster={cluster}
         scope={scope}
         form={form}
-        onChange={setForm}
+        error={refusal}
+        onChange={(next) => {
+          setForm(next);
+          if (refusal) setReviewed(false);
+        }}
       />
       {consent.field}
     </ConfirmDialog>

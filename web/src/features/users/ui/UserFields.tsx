@@ -116,7 +116,7 @@ export function UserFields({ project, cluster, scope, form, error, onChange }: P
             description="For each node. Leave empty for no limit."
             min={1}
             allowDecimal={false}
-            allowNegative={false}
+            clampBehavior="none"
             hideControls
             value={form.connections}
             error={errorAt(error, 'connection_limit')}
