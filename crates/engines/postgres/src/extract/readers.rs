@@ -16,9 +16,10 @@ use mainstay_drivers::Result;
 const ACTION: &str = "limiting the readers of the copy";
 
 /// An expression for the row-level security of the relation `c`, or NULL if that is turned off.
+/// A policy's roles are sorted, because a dump changes their order.
 const POLICIES: &str = "
 CASE WHEN c.relrowsecurity THEN ARRAY(
-    SELECT concat_ws(' ', polpermissive, polcmd, polroles, pg_get_expr(polqual, polrelid))
+    SELECT concat_ws(' ', polpermissive, polcmd, ARRAY(SELECT unnest(polroles) ORDER BY 1), pg_get_expr(polqual, polrelid))
     FROM pg_policy
     WHERE polrelid = c.oid AND polcmd IN ('r', '*')
     ORDER BY 1
