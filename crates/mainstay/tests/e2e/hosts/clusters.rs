@@ -6,7 +6,7 @@ use crate::{
         killed_during_operations::wait_for_operation,
         nodes::{assert_none_lost, stored_rows},
     },
-    sql::promotions::check_repeated_promotions,
+    sql::{node_certificates::ask, promotions::check_repeated_promotions},
     storage::{
         groups::{Bank, assert_balanced},
         pitr::window,
@@ -59,6 +59,22 @@ fn mariadb_too() {
 #[ignore = "it takes minutes; make soak runs it"]
 fn mysql_too() {
     of_the_mysql_family("mysql");
+}
+
+#[test]
+fn a_tls_login_to_mariadb_on_another_host_has_its_user() {
+    const LARGE: &str = "SELECT repeat('x', 1000000) FROM seq_1_to_20";
+    let Some(dir) = unpacked_dir("mariadb") else { return };
+    let Some(Fleet { m, .. }) = &Fleet::start(&["--engine-dir", dir.to_str().unwrap()]) else {
+        return;
+    };
+    m.cli(&["cluster", "create", "shop", "--engine", "mariadb", "--host", "b"]);
+    let login = m.credentials("shop");
+    let rows = ask(&dir, &login, &["--ssl", &login.database], LARGE);
+    assert_eq!(rows.out.len(), 20 * 1_000_001, "{}", rows.err);
+    let log = m.cli(&["cluster", "connections", "shop"]);
+    assert_eq!(log["entries"][0]["tls"], true, "{log}");
+    assert_eq!(log["logins"][0]["user"], login.user, "{log}");
 }
 
 #[test]

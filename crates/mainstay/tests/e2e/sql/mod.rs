@@ -11,7 +11,7 @@ mod migrations;
 mod missing_rows;
 mod moments;
 mod moved_roles;
-mod node_certificates;
+pub mod node_certificates;
 mod plans;
 mod pooling;
 pub mod promotions;

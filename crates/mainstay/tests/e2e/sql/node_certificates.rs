@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-fn ask(dir: &Path, login: &Credentials, options: &[&str], sql: &str) -> CommandOutput {
+pub fn ask(dir: &Path, login: &Credentials, options: &[&str], sql: &str) -> CommandOutput {
     let mut client = Command::new(dir.join("usr/bin/mariadb"));
     client.args([
         "--no-defaults",
