@@ -55,7 +55,7 @@ it('shows the refusal of the server to remove a node', async () => {
   await page.getByRole('menuitem', { name: 'Remove…' }).click();
   const ask = new Asking(page, 'Remove pg-main-1');
   await ask.dialog
-    .getByText(/is the (primary|only node)/)
+    .getByText(/is the cluster's only node/)
     .first()
     .waitFor();
   expect(await ask.dialog.innerText()).not.toContain('will be removed');
