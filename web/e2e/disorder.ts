@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer, request, type IncomingMessage, type ServerResponse } from 'node:http';
-import { connect, type AddressInfo } from 'node:net';
+import { connect, isIPv4, type AddressInfo } from 'node:net';
 import { pipeline, type Duplex } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 
@@ -12,7 +12,9 @@ const MAX_DELAY_MS = { request: 100, read: 500, change: 1500, event: 800 };
 /** A connection of the event stream lasts for at least the first time, and at most both together. */
 const STREAM_MS = { least: 3000, more: 12_000 };
 
-const isLoopback = (url: URL) => ['127.0.0.1', 'localhost'].includes(url.hostname);
+/** A cluster, such as one of Keycloak, has a loopback address of its own. */
+const isLoopback = ({ hostname }: URL) =>
+  hostname === 'localhost' || (isIPv4(hostname) && hostname.startsWith('127.'));
 
 /**
  * An HTTP proxy for the browser, which reorders the API's responses and events, and cuts the event

@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -40,6 +41,10 @@ beforeAll(async () => {
     'kept',
     'CREATE EXTENSION citext; CREATE TABLE orders AS SELECT n AS id, md5(n::text) AS customer FROM generate_series(1, 30) n',
   );
+  const { url } = JSON.parse(
+    world.cli('cluster', 'credentials', 'sessions', '--output', 'json'),
+  ) as { url: string };
+  execFileSync('redis-cli', ['--no-auth-warning', '-u', url, 'SET', 'session:1', 'ada']);
   const [backup] = JSON.parse(world.cli('backup', 'list', 'sessions', '--output', 'json')) as {
     id: string;
   }[];

@@ -4,8 +4,11 @@ const LAYER = '[aria-modal="true"]';
 const TEXT_FIELD =
   ':is(textarea, input:is(:not([type]), [type=text], [type=search], [type=email], [type=password], [type=url]))' +
   ':not([readonly], :disabled, [data-typed], .xterm *):visible';
-/** The labels of secrets that are not in a password field. The address of a channel often contains its token. */
-const SECRET = /^(Private key.*|Address|New address|Code)$/;
+/**
+ * The labels of secrets that are not in a password field. The address of a channel often contains its token, and a password can be typed
+ * as the user's name.
+ */
+const SECRET = /^(Private key.*|Address|New address|Code|E-mail or user name)$/;
 /** The labels of fields whose text is meant to be lost: confirmations and searches. */
 const TRANSIENT = / to confirm$|^(Fingerprint|Search|Filter)/;
 
