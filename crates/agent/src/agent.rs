@@ -189,6 +189,7 @@ impl Agent {
         // These are the temporary servers of restores that an earlier run of the agent has left.
         agent.end_isolated_instances(None).await?;
         agent.remove_scratch_servers().await;
+        agent.remove_changed_rows();
         agent.finish_interrupted_deletions();
         let agent = Arc::new(agent);
         // The runtime asks the agent before it restarts a crashed node.

@@ -7,9 +7,10 @@ static PROJECT: OnceLock<String> = OnceLock::new();
 
 const PROGRAM: &str = "mainstay ";
 /// The commands that act on one project.
-const NOUNS: [&str; 15] = [
+const NOUNS: [&str; 16] = [
     "alert",
     "backup",
+    "change",
     "cluster",
     "database",
     "db-user",

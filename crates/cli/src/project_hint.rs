@@ -29,12 +29,13 @@ pub(crate) async fn used_project(session: &Session) -> Option<UsedProject> {
 /// Whether the command looks up names in one project.
 pub fn searches_project(command: &Command) -> bool {
     use Command::{
-        Backup, Cluster, Database, DbUser, Group, Migration, Node, Notifier, Restore, Schedule,
-        Storage,
+        Backup, Change, Cluster, Database, DbUser, Group, Migration, Node, Notifier, Restore,
+        Schedule, Storage,
     };
     matches!(
         command,
         Backup(_)
+            | Change(_)
             | Cluster(_)
             | Database(_)
             | DbUser(_)

@@ -54,6 +54,8 @@ pub struct DiscoveredWalPart {
     pub segments: u64,
     /// The total size of the part's files, before compression.
     pub bytes: u64,
+    #[serde(default)]
+    pub changes: crate::changes::ListedChanges,
 }
 
 /// A repository found by scanning a storage with only a recovery key.

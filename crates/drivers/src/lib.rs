@@ -13,6 +13,7 @@ pub mod background;
 mod backups;
 pub mod browse;
 mod capabilities;
+pub mod changes;
 pub mod chunks;
 pub mod claims;
 pub mod clones;

@@ -9,6 +9,7 @@
 pub use crate::discovery::DiscoveredWalPart;
 use crate::{
     Result,
+    changes::{ChangeLog, ListedChanges, ReplayStop},
     node::Node,
     progress::Progress,
     runtime::{FileSpec, InstanceSpec},
@@ -67,6 +68,7 @@ impl DiscoveredWalPart {
             last: names.get(KEY_LAST_SEGMENT)?.clone(),
             segments: *facts.exact.get(KEY_SEGMENT_COUNT)?,
             bytes: *data_bytes,
+            changes: ListedChanges::read(facts),
         };
         (is_consistent && found.from <= found.to).then_some(found)
     }
@@ -127,12 +129,14 @@ async fn describe_parts(
 }
 
 /// The recovery target of a WAL replay.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplayTarget {
     /// The recovery target time: writes acknowledged up to it are replayed.
     pub until: Time,
     /// Whether the target is the end of the archive. `until` is then just some time after that end.
     pub is_end: bool,
+    /// The change at which the replay stops. `until` is then only for messages.
+    pub stop: Option<ReplayStop>,
 }
 
 impl std::fmt::Display for ReplayTarget {
@@ -198,18 +202,28 @@ pub trait WalArchiver: Send + Sync {
 
     /// Sets up the replay, after [`crate::engine::Backups::prepare_restore`] and before the
     /// isolated instance starts. `fetched` has one directory per part (`0`, `1`, ..., oldest
-    /// first), and is removed. The instance will replay all writes acknowledged up to `until` and
+    /// first), and is removed. The instance will replay all writes acknowledged up to the target and
     /// no later ones, and then end recovery. A WAL with timestamps in whole seconds is replayed to
     /// the next full second.
-    async fn prepare_replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()>;
+    async fn prepare_replay(
+        &self,
+        node: &Node,
+        fetched: &Path,
+        target: &ReplayTarget,
+    ) -> Result<()>;
 
     /// Runs the replay on the running isolated instance, or waits for it to finish, and reports
     /// where it stopped.
-    async fn finish_replay(&self, node: &Node, target: ReplayTarget) -> Result<Check>;
+    async fn finish_replay(&self, node: &Node, target: &ReplayTarget) -> Result<Check>;
 
     /// Returns a [`replay_error`] if the isolated instance has ended because of the WAL, according
     /// to its `log`. Only for engines that replay while they start.
     async fn find_replay_error(&self, _node: &Node, _log: &[String]) -> Option<Error> {
+        None
+    }
+
+    /// The engine's support for listing and undoing single changes.
+    fn changes(&self) -> Option<&dyn ChangeLog> {
         None
     }
 }

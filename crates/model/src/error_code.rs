@@ -19,7 +19,7 @@ pub enum ErrorCode {
     BackupUnreadable,
     BaseDiffers, BaseDoesNotCount, BaseLost, BetterCandidate, BorgFailed, BorgKilled, BorgMissing, BorgPipeBroken, BorgRoom,
     BorgVersion, BucketRefused, BuildDoesNotRun, BuildInUse, BuildNotUpdated, BuildUnsupported, KnownVulnerabilities,
-    CaKeyMissing, Cancelled, CandidateBehind,
+    CaKeyMissing, Cancelled, CannotUndo, AlreadyUndone, CandidateBehind,
     CandidateDisconnected, CandidateDiverged, CandidateUnhealthy, CaptureIncomplete, CertificateRefused, ChildAbandoned, ChildActive,
     ChildCancelled, ChildStuck, ChooseBackup, ClockBehind, ClockSkew, ClockUnknown, Closed, ClusterBehind, ClusterChanged,
     ClusterCreating, ClusterDeleted, ClusterRuns, ClusterStopped, ComponentFailed, ConfirmationMismatch, ConnectionsFull, ConsoleEnded,

@@ -14,6 +14,7 @@ pub mod backup_contents;
 pub mod browse;
 pub mod build;
 pub mod build_search;
+pub mod change;
 pub mod claim;
 pub mod cluster;
 pub mod cluster_copy;

@@ -368,6 +368,17 @@ results! {
         notes: Vec<String>
     }
 
+    /// The result of counting or doing the undo of a change.
+    ChangeUndone {
+        change: String;
+        /// Whether the change was undone, and not only counted.
+        undone: bool,
+        /// The counts of each table.
+        tables: Vec<crate::change::UndoneRows>,
+        /// What else to know, one sentence each.
+        notes: Vec<String>
+    }
+
     /// The result of a restore that replaced the data of an existing cluster.
     RestoredInPlace {
         restore: RestoreId,

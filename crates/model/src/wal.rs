@@ -182,6 +182,9 @@ pub struct WalPart {
     /// The damage that was found in the part. A damaged part counts as a gap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub damage: Option<String>,
+    /// Whether the part has the list of all changes in its WAL.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_changes: bool,
 }
 
 impl WalPart {

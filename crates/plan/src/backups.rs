@@ -1,6 +1,7 @@
 //! Decisions about backups: creation, verification, retention and point-in-time recovery.
 
 pub mod base_backup;
+pub mod changes;
 pub mod count_forecast;
 pub mod damage;
 pub mod histories;

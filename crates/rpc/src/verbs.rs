@@ -51,6 +51,7 @@ macro_rules! verbs {
 
 mod backup;
 mod builds;
+mod changes;
 mod claims;
 mod clones;
 mod console;
@@ -72,9 +73,9 @@ mod users;
 mod wal;
 
 pub use {
-    backup::*, builds::*, claims::*, clones::*, console::*, delta::*, disk::*, endpoint::*,
-    failover::*, host::*, inspect::*, migration::*, node::*, polling::*, recovery::*, restore::*,
-    shards::*, upgrade::*, users::*, wal::*,
+    backup::*, builds::*, changes::*, claims::*, clones::*, console::*, delta::*, disk::*,
+    endpoint::*, failover::*, host::*, inspect::*, migration::*, node::*, polling::*, recovery::*,
+    restore::*, shards::*, upgrade::*, users::*, wal::*,
 };
 
 /// The wire names of the RPC requests that change nothing, and so may be sent during a dry run.
@@ -96,6 +97,8 @@ pub const READ_ONLY: &[&str] = &[
     CheckSize::NAME,
     CheckStorageReach::NAME,
     CheckRestoreTarget::NAME,
+    CheckUndo::NAME,
+    HasChangedRows::NAME,
     CheckUser::NAME,
     CheckUserChange::NAME,
     CheckUserRemoval::NAME,
@@ -152,6 +155,7 @@ pub fn min_protocol(verb: &str) -> u32 {
         FingerprintDatabase::NAME | ShareNodeCertificates::NAME | UpdateExtensions::NAME => 7,
         // Earlier hosts know the verbs, but would repeat triggers' writes and accept any parent.
         CheckMissingRows::NAME | FindMissingRows::NAME => 7,
+        _ if changes::NAMES.contains(&verb) => 7,
         _ => crate::OLDEST_PROTOCOL,
     }
 }
@@ -162,6 +166,7 @@ pub fn all() -> Vec<&'static str> {
         host::NAMES,
         disk::NAMES,
         builds::NAMES,
+        changes::NAMES,
         claims::NAMES,
         clones::NAMES,
         node::NAMES,

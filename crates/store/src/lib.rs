@@ -18,6 +18,7 @@ pub mod audit;
 pub mod backups;
 pub mod changes;
 pub mod clusters;
+pub mod data_changes;
 mod doc;
 pub mod dry_run;
 mod error;

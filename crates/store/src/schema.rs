@@ -32,6 +32,11 @@ const MIGRATIONS: &[Migration] = &[
     },
     Migration { version: 12, name: "sso", sql: include_str!("../migrations/0012_sso.sql") },
     Migration { version: 13, name: "copies", sql: include_str!("../migrations/0013_copies.sql") },
+    Migration {
+        version: 14,
+        name: "data_changes",
+        sql: include_str!("../migrations/0014_data_changes.sql"),
+    },
 ];
 
 /// Held while migrating, so that of two control planes that start at once one waits. The number

@@ -93,9 +93,11 @@ pub async fn remove_part(conn: &mut AnyConnection, id: &BackupId) -> Result<()> 
 
 /// Deletes the cluster's rows, if it has any. Call it when the cluster is deleted.
 pub async fn delete_of_cluster(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<()> {
-    for sql in
-        ["DELETE FROM log_archives WHERE cluster = $1", "DELETE FROM log_parts WHERE cluster = $1"]
-    {
+    for sql in [
+        "DELETE FROM log_archives WHERE cluster = $1",
+        "DELETE FROM log_parts WHERE cluster = $1",
+        "DELETE FROM data_changes WHERE cluster = $1",
+    ] {
         Query::new(sql).bind(cluster.as_str()).execute(conn).await?;
     }
     Ok(())

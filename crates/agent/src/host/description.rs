@@ -254,6 +254,7 @@ fn capability_names(engine: &dyn Engine) -> Vec<String> {
         ),
         ("accounts", capabilities.accounts.is_some()),
         ("point_in_time", capabilities.wal_archive.is_some()),
+        ("changes", capabilities.wal_archive.is_some_and(|wal| wal.changes().is_some())),
         ("terminal", capabilities.console.is_some()),
         ("extract", capabilities.extract.is_some()),
         (

@@ -18,5 +18,6 @@ pub mod sinks;
 pub mod stage_restore;
 pub mod swap;
 pub(crate) mod transactions;
+mod undo_change;
 pub mod upgrade;
 mod wal_fetch;

@@ -26,7 +26,6 @@ use mainstay_drivers::{
     engine::{Exposure, Node, NodePlan, RestoreHooks},
     runtime::{InstanceId, StopMode},
     storage::{SnapshotEntryKind, SnapshotSink, Storage},
-    wal_archive::ReplayTarget,
 };
 use mainstay_model::{
     Error, ErrorCode, ErrorKind, NodeId, Result,
@@ -467,10 +466,9 @@ impl Agent {
                 backups.check_restore(&staged.node, metadata).await?,
             );
         };
-        let target = ReplayTarget { until: replay.until, is_end: replay.is_end };
         let mut checks = require_passed_except_counts(vec![
             self.wal_archiver(&staged.verb.plan.engine)?
-                .finish_replay(&staged.node, target)
+                .finish_replay(&staged.node, &replay.target())
                 .await?,
         ])?;
         checks.extend(require_passed_except_counts(

@@ -111,7 +111,8 @@ impl Agent {
             download.show();
             Box::pin(self.download_wal(staged, &download)).await?;
         }
-        let preparing = archiver.prepare_replay(&staged.node, &download.dir, replay.until);
+        let target = replay.target();
+        let preparing = archiver.prepare_replay(&staged.node, &download.dir, &target);
         with_heartbeat(&staged.context.progress, "reading the WAL archive", preparing).await
     }
 

@@ -15,11 +15,15 @@ use crate::{
         capture::deletion_outcome,
         copies::{STORAGE_TIMEOUT, with_stall_timeout, with_storage_timeout},
     },
-    host::owner::Owner,
-    node::lifecycle::require_current_generation_if_given,
-    wal::spool::{self, SpooledChain},
+    host::{files::blocking, owner::Owner},
+    node::{heartbeat::with_heartbeat, lifecycle::require_current_generation_if_given},
+    wal::{
+        change_index::{self, CHANGES_FILE, PartChanges},
+        spool::{self, SpooledChain},
+    },
 };
 use mainstay_drivers::{
+    changes::ListedChanges,
     engine::{Node, NodePlan},
     files,
     runtime::{InstanceId, InstanceState, StopMode},
@@ -77,9 +81,19 @@ impl Agent {
         let archiver = self.wal_archiver(&verb.plan.engine)?;
         let spool = self.ensure_receiver(&verb, &node, archiver).await?;
         let end = archiver.spool_end(&node, &spool).await?;
+        let archived_until = verb.trim_before;
+        // A receiver that is not connected reports the position 0.
+        if let Some(log) = archiver.changes().filter(|_| end.position.bytes > 0) {
+            let reading = change_index::advance(log, &node, &spool, &end.position, archived_until);
+            // Archiving goes on without the list of changes, and the next round catches up.
+            if let Err(e) = with_heartbeat(&context.progress, "reading the changes", reading).await
+            {
+                tracing::warn!("the changes of {} were not read: {e}", verb.plan.cluster_name);
+            }
+        }
         let limits = TrimLimits {
             spool_end: end.position.bytes,
-            archived_until: verb.trim_before,
+            archived_until,
             max_bytes: verb.limit_bytes,
         };
         trim_segments(archiver, &spool, limits)?;
@@ -193,7 +207,12 @@ impl Agent {
                 "the WAL on this host does not contain the part to archive",
             ));
         }
-        let source = Box::new(SpoolSource::new(&verb, segments));
+        let mut source = Box::new(SpoolSource::new(&verb, segments));
+        let (from, to) = (verb.from, verb.to.bytes);
+        match blocking(move || change_index::collect(&spool, from, to)).await {
+            Ok(changes) => source.add_changes(changes)?,
+            Err(e) => tracing::warn!("a part of the WAL archive has no list of changes: {e}"),
+        }
         let stored = with_stall_timeout(
             &context.progress,
             storage.put(&verb.label, source, &context.progress),
@@ -346,6 +365,8 @@ fn describe_stored_part(
 struct SpoolSource {
     /// The first entry, `None`, stands for the directory of the segments.
     entries: std::vec::IntoIter<Option<WalSegment>>,
+    /// The content of the file with the part's changes, which sorts before the directory.
+    changes: Vec<u8>,
     metadata: BackupMetadata,
     bytes: u64,
     mtime: Time,
@@ -387,12 +408,30 @@ impl SpoolSource {
         segments.sort_by(|a, b| a.name.cmp(&b.name));
         let entries: Vec<_> = std::iter::once(None).chain(segments.into_iter().map(Some)).collect();
         debug_assert_eq!(verb.label.kind, WAL_KIND);
-        SpoolSource { entries: entries.into_iter(), metadata, bytes, mtime: verb.label.created_at }
+        let mtime = verb.label.created_at;
+        SpoolSource { entries: entries.into_iter(), changes: vec![], metadata, bytes, mtime }
+    }
+
+    fn add_changes(
+        &mut self,
+        PartChanges { all, notable, is_complete }: PartChanges,
+    ) -> Result<()> {
+        self.bytes += all.len() as u64;
+        self.changes = all;
+        ListedChanges { notable, is_complete }.write(&mut self.metadata)
     }
 }
 
 impl SnapshotSource for SpoolSource {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
+        if !self.changes.is_empty() {
+            let content = std::mem::take(&mut self.changes);
+            let size = Some(content.len() as u64);
+            let open = move || Ok(Box::new(io::Cursor::new(content)) as Box<dyn Read + Send>);
+            let kind = SourceEntryKind::whole_file(size, Box::new(open));
+            let path = CHANGES_FILE.into();
+            return Some(Ok(SourceEntry { path, mode: 0o600, mtime: self.mtime, kind }));
+        }
         let (path, kind) = match self.entries.next()? {
             None => (SEGMENTS_DIR.into(), SourceEntryKind::Dir),
             Some(segment) => (Path::new(SEGMENTS_DIR).join(&segment.name), segment_entry(segment)),

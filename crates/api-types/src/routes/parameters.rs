@@ -88,6 +88,21 @@ pub const EXPORTED_TABLE: Query = &[
         "`true` for a CSV file to load into a database. Otherwise, text that a spreadsheet would run as a formula gets an apostrophe in front.",
     ),
 ];
+pub const CHANGE_FILTERS: Query = &[
+    (
+        "table",
+        "Search all changes of this table. Without this, `since` and `until`, only notable changes are listed.",
+    ),
+    ("since", "Search all changes from this time on."),
+    ("until", "Search all changes up to this time."),
+    ("notable", "`true`: only notable changes, also in a search."),
+    ("limit", "Number of changes on a page."),
+    ("cursor", "Value of `next` on the previous page."),
+];
+pub const CHANGED_ROWS: Query = &[(
+    "kept",
+    "`true`: all rows that the last count or undo has kept as they are. Default: a sample of the rows before and after the change.",
+)];
 pub const RUN_COUNT: Query = &[("count", "Number of runs to show, 1 to 100. Default: 5.")];
 pub const SCHEDULE_FILTERS: Query = &[
     ("cluster", "Only schedules of this cluster (name or ID)."),

@@ -355,6 +355,15 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         show_restore(id) -> reply<Restore>: Get "/restores/{id}", "Show a restore", VIEWER => restores::restore;
         undo_restore(id) with Confirm -> operation(RestoreUndone): Post "/restores/{id}/undo", "Undo a restore", ADMIN dry lossy guarded => restores::undo;
     }
+    "changes" {
+        list_changes(id) -> reply<ChangeList>: Get "/clusters/{id}/changes",
+            "List or search the changes of a cluster's data", VIEWER query(CHANGE_FILTERS) => restores::changes;
+        show_change(id) -> reply<DataChange>: Get "/changes/{id}", "Show a change", VIEWER => restores::changes;
+        list_changed_rows(id) -> list<ChangedRow>: Get "/changes/{id}/rows",
+            "List rows of a change that was counted or undone in the last hour", ADMIN query(CHANGED_ROWS) audited => restores::changes;
+        undo_change(id) with UndoChange -> operation(ChangeUndone): Post "/changes/{id}/undo",
+            "Undo a change, or count what that would do", ADMIN dry => restores::undo_change;
+    }
     "opened-backups" {
         open_backup() with OpenBackup -> operation(BackupOutput): Post "/opened-backups", "Open a backup to browse it", ADMIN dry => restores::open;
         show_backup_contents(id) -> reply<BackupContents>: Get "/opened-backups/{id}/contents",

@@ -6,7 +6,7 @@ use clap::{Arg, Command};
 type Groups = &'static [(&'static str, &'static str)];
 
 pub(super) const NOUN_GROUPS: Groups = &[
-    ("Common commands", "status doctor cluster backup restore"),
+    ("Common commands", "status doctor cluster backup change restore"),
     ("Database commands", "database db-user node migration engine plan"),
     ("Backup and recovery commands", "storage schedule group rehearsal recover"),
     ("Monitoring commands", "alert notifier operation disk audit"),
@@ -35,6 +35,7 @@ const WITHOUT_DRY_RUN: &[&str] = &[
     "alert list show",
     "audit list verify",
     "backup list show tests",
+    "change list show",
     "cluster browse ca-certificate connections credentials explain index-advice indices",
     "cluster list queues show topics trend",
     "coordination show",
@@ -69,6 +70,7 @@ const WITHOUT_DRY_RUN: &[&str] = &[
 /// The commands that wait for an operation, unless they get `--no-wait`.
 const WAITING: &[&str] = &[
     "backup control-plane copy create delete test verify",
+    "change undo",
     "cluster allow attach copy create delete extensions extra-endpoint move-endpoint pitr",
     "cluster pooling refresh reindex repair resize restart resync rotate settings shards",
     "cluster start stop tls undelete upgrade",
@@ -93,6 +95,7 @@ const WAITING: &[&str] = &[
 const ASKING: &[&str] = &[
     "audit export",
     "backup delete download",
+    "change undo",
     "cluster allow backup-policy connect delete extensions repair resync settings shards slots",
     "cluster start stop tls",
     "control-plane rescue",

@@ -6,6 +6,7 @@ pub(crate) mod attach;
 pub(crate) mod audit;
 pub(crate) mod backup;
 mod case;
+pub(crate) mod change;
 pub(crate) mod cluster;
 pub(crate) mod connections;
 pub(crate) mod copy;
@@ -135,6 +136,8 @@ Examples:
     ControlPlane(high_availability::ControlPlane),
     /// Create, test and manage backups
     Backup(backup::Backup),
+    /// Find a mistake, such as a wrong UPDATE or a dropped table, and undo only that
+    Change(change::Change),
     /// Restore backups
     Restore(restore::Restore),
     /// Migrate databases from other servers
@@ -266,7 +269,7 @@ impl Common {
 
 /// The nouns whose verbs talk to a server, and which therefore accept the common options. Add each
 /// new such variant of [`Command`] here, as it is spelled on the command line.
-const NOUNS: [&str; 33] = [
+const NOUNS: [&str; 34] = [
     "status",
     "doctor",
     "rehearsal",
@@ -281,6 +284,7 @@ const NOUNS: [&str; 33] = [
     "coordination",
     "control-plane",
     "backup",
+    "change",
     "restore",
     "migration",
     "schedule",

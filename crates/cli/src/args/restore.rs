@@ -19,6 +19,8 @@ pub enum Verb {
     Plan(RestoreOptions),
     /// Restore a backup to an existing cluster or to a new one
     #[command(after_help = "\
+To undo one mistake and keep all later writes, use `mainstay change list` and `mainstay change undo` instead.
+
 With --to, a safety backup of the cluster is made first. Then the backup is restored next to the live data
 and checked. The restored data then replaces the live data. The old data is kept for 3 days; use
 `mainstay restore undo` to return to it.
@@ -36,6 +38,7 @@ Examples:
   mainstay restore run bk_… --new shop-copy
   mainstay restore run latest --from-cluster shop --new shop-copy
   mainstay restore run --until '2026-11-30 14:05:00' --to shop
+  mainstay restore run --before ch_… --new shop-before
   mainstay restore run --until '2026-11-30 14:05 Europe/Berlin' --from-cluster shop --new shop-before")]
     Run(RestoreOptions),
     /// Restore deleted rows, one table, one database or some keys into a running cluster, or a table to a file
@@ -55,6 +58,7 @@ Examples:
   mainstay restore extract --until '2026-11-30 14:04' --table orders --to shop
   mainstay restore extract bk_… --table public.orders --as orders_before --to shop
   mainstay restore extract --from-cluster shop --until '5 minutes ago' --table orders --to shop-test --replace
+  mainstay restore extract --before ch_… --table orders --as orders_before --to shop
   mainstay restore extract bk_… --table orders --file orders.csv
   mainstay restore extract bk_… --database shop --as shop_before --to shop
   mainstay restore extract bk_… --keys 'session:*' --missing-keys --to cache")]
@@ -97,6 +101,9 @@ pub struct RestoreOptions {
     /// the machine where you run this command.
     #[arg(long, value_name = "TIME")]
     pub until: Option<String>,
+    /// Restore to the moment just before this change, which `mainstay change list` shows
+    #[arg(long, value_name = "CHANGE", conflicts_with = "until")]
+    pub before: Option<String>,
     /// Source cluster, if no backup ID is given [default: the cluster given with --to]
     #[arg(long, value_name = "CLUSTER")]
     pub from_cluster: Option<String>,
@@ -180,6 +187,9 @@ pub struct Extract {
     /// Point in time to restore the data from, such as '2026-11-30 14:04:00' or '5 minutes ago'
     #[arg(long, value_name = "TIME")]
     pub until: Option<String>,
+    /// Restore to the moment just before this change, which `mainstay change list` shows
+    #[arg(long, value_name = "CHANGE", conflicts_with = "until")]
+    pub before: Option<String>,
     /// Source cluster, if no backup ID is given [default: the cluster given with --to]
     #[arg(long, value_name = "CLUSTER")]
     pub from_cluster: Option<String>,

@@ -10,7 +10,6 @@ use super::{
 use crate::{
     args::restore::Extract,
     exit::{Failure, Outcome},
-    input,
     output::{Show, bytes, card, clean, note},
     session::Session,
 };
@@ -27,19 +26,17 @@ use std::path::{Path, PathBuf};
 /// Exports a table to `--file`, or else restores a table, keys or a database into the cluster
 /// `--to`.
 pub(crate) async fn run(session: &Session, mut args: Extract) -> Outcome<()> {
-    input::check_source(
-        args.backup.as_deref(),
-        args.until.as_deref(),
-        args.from_cluster.as_deref(),
-    )?;
-    let until = input::parse_time("--until", args.until)?;
+    let backup = args.backup.as_deref();
+    let (until, from_cluster) =
+        super::change::restore_source(session, backup, args.before, args.until, args.from_cluster)
+            .await?;
     // Without `--file`, the parser requires `--to`.
     let to = args.to.unwrap_or_default();
     if args.missing_rows {
         let request = MissingRowsRequest {
             backup: args.backup,
             until,
-            from_cluster: args.from_cluster,
+            from_cluster,
             storage: args.storage,
             to,
             database: args.database,
@@ -59,7 +56,7 @@ pub(crate) async fn run(session: &Session, mut args: Extract) -> Outcome<()> {
         let source = OpenBackup {
             backup: args.backup,
             until,
-            from_cluster: args.from_cluster,
+            from_cluster,
             storage: args.storage,
             table: Some(name.clone()),
             database: args.database,
@@ -71,7 +68,7 @@ pub(crate) async fn run(session: &Session, mut args: Extract) -> Outcome<()> {
     let body = ExtractRequest {
         backup: args.backup,
         until,
-        from_cluster: args.from_cluster,
+        from_cluster,
         storage: args.storage,
         name,
         database: args.database,

@@ -12,6 +12,7 @@ mod backup_selector;
 mod browse;
 mod builds;
 pub mod bundle;
+mod change;
 mod cluster;
 mod cluster_verbs;
 pub mod completions;
@@ -93,6 +94,7 @@ pub(crate) async fn run(session: &Session, command: Command) -> Outcome<()> {
         Command::Coordination(args) => coordination::run(session, args.verb).await,
         Command::ControlPlane(args) => high_availability::run(session, args.verb).await,
         Command::Backup(args) => backup::run(session, args.verb).await,
+        Command::Change(args) => change::run(session, args.verb).await,
         Command::Restore(args) => restore::run(session, args.verb).await,
         Command::Migration(args) => migration::run(session, args.verb).await,
         Command::Schedule(args) => schedule::run(session, args.verb).await,

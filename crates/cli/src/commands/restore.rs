@@ -4,7 +4,6 @@ use super::extract;
 use crate::{
     args::restore::{RestoreOptions, Verb},
     exit::Outcome,
-    input,
     output::{
         Row, Show, bytes, card, clean, in_local_time, local_time, note, or_dash, seconds,
         status_name, text_or_dash,
@@ -18,8 +17,10 @@ use std::time::{Duration, Instant};
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome<()> {
     match verb {
-        Verb::Plan(args) => session.show(&plan(session, &build_request(session, args)?).await?),
-        Verb::Run(args) => restore(session, build_request(session, args)?).await,
+        Verb::Plan(args) => {
+            session.show(&plan(session, &build_request(session, args).await?).await?)
+        }
+        Verb::Run(args) => restore(session, build_request(session, args).await?).await,
         Verb::Extract(args) => extract::run(session, args).await,
         Verb::Steps(args) => {
             let backup = super::backup_selector::resolve(session, args).await?;
@@ -38,16 +39,15 @@ async fn get(session: &Session, id: &str) -> Outcome<Restore> {
     session.get(routes::show_restore(id)).await
 }
 
-fn build_request(session: &Session, args: RestoreOptions) -> Outcome<RestoreRequest> {
-    input::check_source(
-        args.backup.as_deref(),
-        args.until.as_deref(),
-        args.from_cluster.as_deref(),
-    )?;
+async fn build_request(session: &Session, args: RestoreOptions) -> Outcome<RestoreRequest> {
+    let backup = args.backup.as_deref();
+    let (until, from_cluster) =
+        super::change::restore_source(session, backup, args.before, args.until, args.from_cluster)
+            .await?;
     Ok(RestoreRequest {
         backup: args.backup,
-        until: input::parse_time("--until", args.until)?,
-        from_cluster: args.from_cluster,
+        until,
+        from_cluster,
         to: args.to,
         new: args.new,
         expires: args.expires,

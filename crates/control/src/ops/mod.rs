@@ -54,6 +54,8 @@ pub fn registry() -> OperationRegistry<App> {
         .with(delete_expired::ExpireBackups)
         .with(restores::extract::Extract)
         .with(restores::missing_rows::AddMissingRows)
+        .with(restores::undo_change::UndoChange)
+        .with(restores::undo_drop::UndoDrop)
         .with(forced::ForcePromote)
         .with(hosts::install_engine::InstallEngine)
         .with(clusters::migrate::Migrate)

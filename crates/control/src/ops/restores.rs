@@ -1,5 +1,6 @@
 //! Operations on restores and recovery.
 
+pub mod change_source;
 mod clones;
 pub(crate) mod delta;
 pub mod delta_ahead;
@@ -20,4 +21,6 @@ pub mod restore_new;
 pub(crate) mod revisions;
 pub mod set_recovery_keys;
 pub mod undelete_cluster;
+pub mod undo_change;
+pub mod undo_drop;
 pub mod undo_restore;

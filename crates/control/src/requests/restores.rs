@@ -3,6 +3,7 @@
 //! A restore goes into an existing cluster (*in place*) or a new one. A *copy* is a cluster that
 //! was made from the data of another one, usually for tests.
 
+pub mod changes;
 pub(crate) mod clones;
 pub mod control_plane_kit;
 mod delta;
@@ -25,6 +26,7 @@ mod space;
 pub mod stale_database;
 mod steps;
 pub mod undo;
+pub mod undo_change;
 pub mod view;
 
 pub use planning::{PlannedRestore, plan};

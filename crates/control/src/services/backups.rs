@@ -4,6 +4,7 @@
 //! repository. The status of a backup follows from those of its copies.
 
 pub mod adoption;
+pub mod changes;
 pub mod cluster_storages;
 pub mod cold;
 pub mod control_plane_key;

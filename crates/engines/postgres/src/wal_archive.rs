@@ -213,7 +213,7 @@ impl WalArchiver for Postgres {
         drop_slot(&connect_admin(node).await?, ARCHIVE_SLOT).await
     }
 
-    async fn prepare_replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
+    async fn prepare_replay(&self, node: &Node, fetched: &Path, goal: &ReplayTarget) -> Result<()> {
         let from = fetched.to_owned();
         let to = node.paths.data.join("pg_wal");
         let segments = tokio::task::spawn_blocking(move || install_segments(&from, &to))
@@ -230,12 +230,13 @@ impl WalArchiver for Postgres {
         settings.push_str(&format!(
             "recovery_target_timeline = '{timeline}'\nrecovery_target_action = 'promote'\n"
         ));
-        settings += &recovery_target::settings(node, &segments, timeline, fetched, until).await?;
+        settings +=
+            &recovery_target::settings(node, &segments, timeline, fetched, goal.until).await?;
         unfinished_drops::record_before_replay(node).await?;
         node.put_files(vec![private_file(auto_conf_path(&node.paths.data), settings)]).await
     }
 
-    async fn finish_replay(&self, node: &Node, goal: ReplayTarget) -> Result<Check> {
+    async fn finish_replay(&self, node: &Node, goal: &ReplayTarget) -> Result<Check> {
         const LAST: &str = "SELECT extract(epoch FROM pg_last_xact_replay_timestamp())::float8";
         let session = wait_for_recovery(node).await?;
         let reported: Option<f64> = session

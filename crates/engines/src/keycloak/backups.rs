@@ -15,7 +15,7 @@ use mainstay_drivers::{
     wal_archive::{ReplayTarget, SpoolEnd, WalArchiver, WalReceiver, WalSegment},
 };
 use mainstay_model::{
-    Error, ErrorCode, Time,
+    Error, ErrorCode,
     backup::{BackupMetadata, Check},
     text::pluralize,
 };
@@ -193,11 +193,11 @@ impl WalArchiver for Keycloak {
         POSTGRES.release_wal(&postgres_node(node)).await
     }
 
-    async fn prepare_replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
-        POSTGRES.prepare_replay(&postgres_node(node), fetched, until).await
+    async fn prepare_replay(&self, node: &Node, fetched: &Path, goal: &ReplayTarget) -> Result<()> {
+        POSTGRES.prepare_replay(&postgres_node(node), fetched, goal).await
     }
 
-    async fn finish_replay(&self, node: &Node, target: ReplayTarget) -> Result<Check> {
+    async fn finish_replay(&self, node: &Node, target: &ReplayTarget) -> Result<Check> {
         POSTGRES.finish_replay(&postgres_node(node), target).await
     }
 

@@ -22,6 +22,7 @@ pub mod staged;
 pub mod start_parameters;
 pub mod tables;
 mod tools;
+pub mod undo;
 pub mod users;
 
 pub use {directories::*, discovery::*, nodes::*, parameters::*, queries::*, tools::*};

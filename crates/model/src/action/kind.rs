@@ -54,8 +54,10 @@ pub enum ActionKind {
     EnableDbUser,
     EnablePitr,
     EndOldPassword,
+    ExtractBeforeChange,
     FinalizeUpgrade,
     InterruptOperation,
+    ListChanges,
     MapSsoGroup,
     MoveNode,
     PromoteNode,
@@ -126,6 +128,7 @@ pub enum ActionKind {
     TurnHighAvailabilityOn,
     UndeleteBackup,
     UndeleteCluster,
+    RestoreBeforeChange,
     UndoRestore,
     UndoUpgrade,
     UpdateEngines,
@@ -200,6 +203,11 @@ impl ActionKind {
             Self::DisableProtection => "cluster protect {cluster} off",
             Self::DrainHost => "host drain {target}",
             Self::EnableDbUser => "db-user enable {cluster} {target}",
+            Self::ExtractBeforeChange => {
+                "restore extract --before {target} --table TABLE --as NAME --to {cluster}"
+            }
+            Self::ListChanges => "change list {cluster}",
+            Self::RestoreBeforeChange => "restore run --before {target} --new NAME",
             Self::EnablePitr => "cluster pitr on {cluster}",
             Self::EndOldPassword => "db-user end-overlap {cluster} {target}",
             Self::FinalizeUpgrade => "cluster upgrade {cluster} --finalize",

@@ -102,6 +102,16 @@ pub struct WalReplay {
     pub parts: Vec<String>,
     /// The total size of the WAL archive parts to fetch.
     pub bytes: u64,
+    /// The change at which the replay stops. `until` is then just before or after its time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop: Option<mainstay_drivers::changes::ReplayStop>,
+}
+
+impl WalReplay {
+    pub fn target(&self) -> mainstay_drivers::wal_archive::ReplayTarget {
+        let WalReplay { until, is_end, stop, .. } = self.clone();
+        mainstay_drivers::wal_archive::ReplayTarget { until, is_end, stop }
+    }
 }
 
 /// The state of a cluster's WAL spool, the local directory that buffers WAL until it is archived.

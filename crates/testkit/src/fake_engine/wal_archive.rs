@@ -119,8 +119,9 @@ impl WalArchiver for FakeEngine {
 
     /// Does the whole replay: appends the archived rows that follow the restored ones, up to the
     /// first gap or the first row that is later than `until`. The row `unreplayable` fails.
-    async fn prepare_replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
+    async fn prepare_replay(&self, node: &Node, fetched: &Path, goal: &ReplayTarget) -> Result<()> {
         self.faults.before("engine.replay").await?;
+        let until = goal.until;
         let parts: Vec<PathBuf> =
             (0..).map(|n| fetched.join(n.to_string())).take_while(|part| part.is_dir()).collect();
         // The time and the text of each archived row, by its number.
@@ -145,7 +146,7 @@ impl WalArchiver for FakeEngine {
         self.faults.after("engine.replay")
     }
 
-    async fn finish_replay(&self, node: &Node, goal: ReplayTarget) -> Result<Check> {
+    async fn finish_replay(&self, node: &Node, goal: &ReplayTarget) -> Result<Check> {
         self.faults.before("engine.replayed").await?;
         Ok(Check::new(
             "replay",

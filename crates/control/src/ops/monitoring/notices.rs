@@ -11,7 +11,7 @@ use crate::{
         },
         restores::{
             extract, fresh_backup, missing_rows, recover_cluster, restore_delta, restore_in_place,
-            restore_new, undelete_cluster, undo_restore,
+            restore_new, undelete_cluster, undo_change, undo_drop, undo_restore,
         },
     },
     plan::{self, monitoring::notices::Draft},
@@ -158,6 +158,11 @@ async fn draft_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<
         }
         missing_rows::AddMissingRows::KIND if ended.state["count_only"] == false => {
             simple_draft(NotificationKind::RestoreDone, "restore of missing rows")
+        }
+        undo_change::UndoChange::KIND | undo_drop::UndoDrop::KIND
+            if ended.state["count_only"] != true =>
+        {
+            simple_draft(NotificationKind::RestoreDone, "undo of a change")
         }
         resize::Resize::KIND => simple_draft(NotificationKind::UpgradeDone, "resize"),
         shards::reshard::Reshard::KIND | shards::convert::ConvertToShards::KIND => {

@@ -310,6 +310,8 @@ pub async fn delete_expired_wal(app: &App, cluster: &Cluster) -> Result<usize> {
             }
             store::wal::remove_part(&mut tx, &part.id).await?;
         }
+        let end = parts.iter().map(|part| part.until).max().unwrap_or_default();
+        store::data_changes::delete_before(&mut tx, &cluster.id, end).await?;
         store::commit(tx).await?;
         count += parts.len();
     }

@@ -63,8 +63,12 @@ pub(super) struct Transfer {
 
 impl Transfer {
     pub async fn require_space(&self, app: &App) -> Result<()> {
+        self.require_space_for(app, 1).await
+    }
+
+    pub async fn require_space_for(&self, app: &App, instances: u64) -> Result<()> {
         if let Some(bytes) = self.bytes {
-            require_space(app, self.host.as_ref(), bytes).await?;
+            require_space(app, self.host.as_ref(), bytes * instances).await?;
         }
         Ok(())
     }

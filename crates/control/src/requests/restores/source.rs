@@ -133,7 +133,10 @@ pub(super) async fn find(
 pub async fn time_warning(app: &App, engine: &str, request: &RestoreRequest) -> Option<String> {
     let until = time_input::parse(request.until.as_deref()?, app.now(), None).ok()?.timestamp();
     let facts = services::hosts::engines::properties(app, engine).await.ok()??;
-    whole_second_warning(until.into()).filter(|_| facts.logs_whole_seconds)
+    let warning = whole_second_warning(until.into()).filter(|_| facts.logs_whole_seconds)?;
+    // A restore stops exactly before a known change.
+    let next = services::backups::changes::just_after(app, until.into()).await.unwrap_or_default();
+    next.is_empty().then_some(warning)
 }
 
 async fn latest_backup(app: &App, project: &ProjectId, request: &RestoreRequest) -> Result<Backup> {

@@ -5,13 +5,18 @@
 use crate::{
     App,
     services::{
-        backups::wal_catalogue::{close_chain, new_chain},
+        backups::{
+            changes,
+            wal_catalogue::{close_chain, new_chain},
+        },
         clusters::topology::{self, Topology},
         hosts,
     },
 };
 use futures::StreamExt;
-use mainstay_drivers::{engine::NodePlan, progress::Progress, wal_archive::WalArchiveEnd};
+use mainstay_drivers::{
+    changes::ListedChanges, engine::NodePlan, progress::Progress, wal_archive::WalArchiveEnd,
+};
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, HostId, Result, StorageId, Time,
     cluster::Cluster,
@@ -356,6 +361,25 @@ pub(crate) fn is_final(part: &WalPart, now: Time) -> bool {
         || part.segments > 1 && is_costly
 }
 
+/// Records the notable changes of a part that the agent has just stored, except those up to the WAL
+/// position `known`. They come before the part, so that they are never missing from a listed period.
+pub(crate) async fn record_changes(
+    app: &App,
+    cluster: &ClusterId,
+    chain: &WalChain,
+    stored: &StoredWalPart,
+    known: u64,
+) -> Result<()> {
+    let mut notable = ListedChanges::read(&stored.stored.facts).notable;
+    notable.retain(|change| change.position > known);
+    if notable.is_empty() {
+        return Ok(());
+    }
+    let mut tx = app.store.begin_write().await?;
+    changes::record(&mut tx, cluster, &chain.id, notable).await?;
+    store::commit(tx).await
+}
+
 /// Builds the record of a part that the agent has just stored.
 pub(crate) fn new_part(
     app: &App,
@@ -383,6 +407,7 @@ pub(crate) fn new_part(
         bytes: stored.stored.data_bytes,
         lock: None,
         damage: None,
+        has_changes: ListedChanges::read(&stored.stored.facts).is_complete,
     }
 }
 
@@ -427,6 +452,7 @@ mod tests {
                 bytes: segments * file,
                 lock: None,
                 damage: None,
+                has_changes: false,
             });
         }
         (most, parts.len())

@@ -6,15 +6,19 @@
 use crate::{
     App,
     plan::{
-        backups::pitr::{self, RecoverySource},
+        backups::{
+            changes::reach,
+            pitr::{self, RecoverySource},
+        },
         storages::location,
     },
-    services::{hosts::engines, storages::repositories},
+    services::{backups::changes, hosts::engines, storages::repositories},
 };
 use mainstay_drivers::wal_archive::DiscoveredWalPart;
 use mainstay_model::{
     ClusterId, Error, ErrorCode, OptionalExtension, Result, StorageId, Time,
     backup::{Backup, ObjectLock, Verification},
+    change::StoredChange,
     wal::{WalArchiveState, WalChain, WalChainBreak, WalPart},
 };
 use mainstay_operations::Tx;
@@ -178,7 +182,7 @@ pub async fn choose_for_restore(
 
 /// The storages of these parts. Off-site ones come last, so that one that is down delays no
 /// restore.
-async fn nearest_first(app: &App, parts: &[WalPart]) -> Result<Vec<StorageId>> {
+pub(crate) async fn nearest_first(app: &App, parts: &[WalPart]) -> Result<Vec<StorageId>> {
     let mut rows = app.all_storages().await?;
     rows.retain(|row| parts.iter().any(|part| part.storage == row.id));
     rows.sort_by_key(location::is_offsite);
@@ -213,18 +217,38 @@ pub(crate) async fn require_parts(app: &App, chosen: &RecoverySource) -> Result<
 }
 
 /// Returns the WAL that the agent replays. It is chosen again at the time of the restore, as a part
-/// may have been replaced by a longer one.
+/// may have been replaced by a longer one. A replay to the last microsecond before a known change
+/// stops exactly before that change.
 pub(crate) async fn resolve_replay(
     app: &App,
     base: &Backup,
     until: Option<Time>,
 ) -> Result<Option<WalReplay>> {
     let Some(until) = until else { return Ok(None) };
+    let next = changes::just_after(app, until).await?;
+    if let Some(change) = next.iter().find(|change| change.cluster == base.cluster) {
+        return replay_before(app, base, change).await.map(Some);
+    }
     let mut base = base.clone();
     accept_unverified(&mut base);
     build_replay(app, &choose_for_restore(app, &base.cluster, Some(&base), until).await?, until)
         .await
         .map(Some)
+}
+
+/// Returns the WAL that leads from the backup to just before a change, and that has the change.
+pub(crate) async fn replay_before(
+    app: &App,
+    base: &Backup,
+    stored: &StoredChange,
+) -> Result<WalReplay> {
+    let until = stored.change.moment_before();
+    let mut base = base.clone();
+    accept_unverified(&mut base);
+    let mut chosen = choose_for_restore(app, &base.cluster, Some(&base), until).await?;
+    reach(&mut chosen, &app.wal_parts(&base.cluster).await?, stored)?;
+    let stop = Some(changes::stop_at(&stored.change, false));
+    Ok(WalReplay { until, is_end: false, stop, ..build_replay(app, &chosen, until).await? })
 }
 
 /// Lets a backup that was found in a storage be the base of a restore that has begun, which checks
@@ -256,6 +280,7 @@ pub(crate) async fn build_replay(
         repository,
         parts: chosen.parts.iter().map(|p| p.snapshot.clone()).collect(),
         bytes,
+        stop: None,
     })
 }
 
@@ -281,7 +306,7 @@ pub(crate) async fn sync_parts(
     for discovered in
         discovered.into_iter().filter(|f| !known.iter().any(|k| k.snapshot == f.snapshot))
     {
-        store::wal::put_part(tx, &part_from_listing(cluster, storage, discovered)).await?;
+        record_listed_part(tx, cluster, storage, discovered).await?;
         added += 1;
     }
     // A part with writes from after the end of a backup must not have an earlier time than that.
@@ -292,6 +317,20 @@ pub(crate) async fn sync_parts(
         }
     }
     Ok(added)
+}
+
+/// Records a part that was found in a storage, with its notable changes.
+pub(crate) async fn record_listed_part(
+    tx: &mut Tx,
+    cluster: &ClusterId,
+    storage: &StorageId,
+    mut listed: DiscoveredWalPart,
+) -> Result<WalPart> {
+    let notable = std::mem::take(&mut listed.changes.notable);
+    let part = part_from_listing(cluster, storage, listed);
+    changes::record(tx, cluster, &part.chain_id, notable).await?;
+    store::wal::put_part(tx, &part).await?;
+    Ok(part)
 }
 
 /// Builds the record of a part that was found in a storage.
@@ -319,6 +358,7 @@ pub(crate) fn part_from_listing(
         bytes: listed.bytes,
         lock: None,
         damage: None,
+        has_changes: listed.changes.is_complete,
     }
 }
 

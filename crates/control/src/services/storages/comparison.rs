@@ -408,8 +408,8 @@ impl Comparison<'_> {
                 state.declined.insert(part.snapshot);
                 continue;
             }
-            let part = wal_catalogue::part_from_listing(&self.cluster.id, &self.row.id, part);
-            store::wal::put_part(tx, &part).await?;
+            let part =
+                wal_catalogue::record_listed_part(tx, &self.cluster.id, &self.row.id, part).await?;
             records.parts.push(part);
             recovered_count += 1;
         }

@@ -9,7 +9,10 @@ use crate::{
     App,
     ops::{
         backups::{child_backup, restore_test::Drill},
-        restores::{extract::Extract, missing_rows::AddMissingRows, open_backup::OpenBackup},
+        restores::{
+            extract::Extract, missing_rows::AddMissingRows, open_backup::OpenBackup,
+            undo_change::UndoChange, undo_drop::UndoDrop,
+        },
     },
     plan::backups::pitr::{awaits_first_base, base_to_copy, lacks_base, suspicious_base},
     requests::backups::pitr,
@@ -51,7 +54,14 @@ const LAST_UPLOAD_WAIT: Duration = Duration::from_secs(5);
 /// Whether any cluster has an active operation that may replay WAL into a temporary instance. Such
 /// operations have no row among the restores.
 async fn has_temporary_restore(app: &App) -> Result<bool> {
-    for kind in [Drill::KIND, Extract::KIND, AddMissingRows::KIND, OpenBackup::KIND] {
+    for kind in [
+        Drill::KIND,
+        Extract::KIND,
+        AddMissingRows::KIND,
+        OpenBackup::KIND,
+        UndoChange::KIND,
+        UndoDrop::KIND,
+    ] {
         let active = OperationFilter {
             kind: Some(kind.into()),
             active_only: true,
@@ -456,6 +466,8 @@ async fn upload_part(
     let (removed, refusal) =
         stored.superseded_deletion.clone().map_or((vec![], None), |done| (removed, done.refusal));
     let end = stored.to.clone();
+    let known = growing_part.filter(|part| part.has_changes).map_or(0, |part| part.to);
+    wal_archiver::record_changes(app, &cluster.id, chain, &stored, known).await?;
     let part = wal_archiver::new_part(app, cluster, chain, storage, &pending, stored);
     record_part(
         app,

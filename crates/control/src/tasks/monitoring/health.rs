@@ -5,7 +5,10 @@ use crate::{
     ops::{
         backups::back_up::BackUp,
         clusters::upgrade::rehearse::RehearseUpgrade,
-        restores::{extract::Extract, missing_rows::AddMissingRows},
+        restores::{
+            extract::Extract, missing_rows::AddMissingRows, undo_change::UndoChange,
+            undo_drop::UndoDrop,
+        },
     },
     plan::{
         clusters::collations,
@@ -349,8 +352,14 @@ async fn cluster_health(
 /// Whether the operation may stop nodes for a while, which delays their alerts. Only running
 /// operations of users count, not Mainstay's own attempts to start a node.
 fn stops_nodes(operation: &OperationView) -> bool {
-    const STOP_NO_NODE: [&str; 4] =
-        [BackUp::KIND, Extract::KIND, AddMissingRows::KIND, RehearseUpgrade::KIND];
+    const STOP_NO_NODE: [&str; 6] = [
+        UndoChange::KIND,
+        UndoDrop::KIND,
+        BackUp::KIND,
+        Extract::KIND,
+        AddMissingRows::KIND,
+        RehearseUpgrade::KIND,
+    ];
     operation.status != ExecutionStatus::Stuck
         && !STOP_NO_NODE.contains(&operation.kind.as_str())
         && operation.requested_by != Actor::mainstay().name

@@ -234,6 +234,7 @@ async fn parts_of_the_log_are_locked_too() {
         bytes: 9,
         lock: None,
         damage: None,
+        has_changes: false,
     };
     let grown = part(32);
     let growing = part(3);

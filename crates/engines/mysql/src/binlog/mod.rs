@@ -117,11 +117,11 @@ impl WalArchiver for MariaDb {
         Ok(())
     }
 
-    async fn prepare_replay(&self, node: &Node, fetched: &Path, _until: Time) -> Result<()> {
+    async fn prepare_replay(&self, node: &Node, fetched: &Path, _: &ReplayTarget) -> Result<()> {
         replay::stage_logs(node, fetched).await
     }
 
-    async fn finish_replay(&self, node: &Node, goal: ReplayTarget) -> Result<Check> {
+    async fn finish_replay(&self, node: &Node, goal: &ReplayTarget) -> Result<Check> {
         failure::explain(replay::run(node, goal).await, failure::last_good_moment(node)).await
     }
 }

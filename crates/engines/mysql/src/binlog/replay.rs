@@ -100,12 +100,13 @@ struct BinlogReplayPlan {
 
 /// Replays the staged logs up to the target, and checks that the server has reached the last
 /// planned transaction.
-pub(super) async fn run(node: &Node, goal: ReplayTarget) -> Result<Check> {
+pub(super) async fn run(node: &Node, goal: &ReplayTarget) -> Result<Check> {
     let mut session = admin_session(node).await?.with_long_timeout();
     let base = backup_gtid(node, &mut session).await?;
     let staging = staging_dir(node);
     let log_dir = staging.clone();
-    let plan = tokio::task::spawn_blocking(move || plan_replay(&log_dir, base, goal.until))
+    let until = goal.until;
+    let plan = tokio::task::spawn_blocking(move || plan_replay(&log_dir, base, until))
         .await
         .map_err(Error::internal)??;
     // Sequence numbers continue from the backup's. `max_allowed_packet` gets its maximum, 1 GiB,
@@ -204,7 +205,7 @@ async fn prepared_xids(session: &mut Session) -> Result<Vec<String>> {
 /// Returns the check for a successful replay. `last` is the last replayed transaction and its time.
 pub(crate) async fn success_check(
     session: &mut Session,
-    goal: ReplayTarget,
+    goal: &ReplayTarget,
     last: Option<(String, Time)>,
 ) -> Result<Check> {
     let mut detail = match last {

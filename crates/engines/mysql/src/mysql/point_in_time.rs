@@ -122,11 +122,11 @@ impl WalArchiver for MySql {
         MariaDb.release_wal(node).await
     }
 
-    async fn prepare_replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
-        MariaDb.prepare_replay(node, fetched, until).await
+    async fn prepare_replay(&self, node: &Node, fetched: &Path, goal: &ReplayTarget) -> Result<()> {
+        MariaDb.prepare_replay(node, fetched, goal).await
     }
 
-    async fn finish_replay(&self, node: &Node, goal: ReplayTarget) -> Result<Check> {
+    async fn finish_replay(&self, node: &Node, goal: &ReplayTarget) -> Result<Check> {
         failure::explain(replay(node, goal).await, last_good_moment(node)).await
     }
 }
@@ -238,7 +238,7 @@ struct GtidReplayPlan {
 
 /// Replays the staged logs up to the target. Fails if the archive has a gap, or if the backup has
 /// transactions that the archive's history lacks.
-async fn replay(node: &Node, goal: ReplayTarget) -> Result<Check> {
+async fn replay(node: &Node, goal: &ReplayTarget) -> Result<Check> {
     let mut session = admin_session(node).await?.with_long_timeout();
     defaults::apply_or_warn(node).await;
     // A group backup has its own binary logs, which come first.
@@ -251,7 +251,8 @@ async fn replay(node: &Node, goal: ReplayTarget) -> Result<Check> {
     let dir = staging_dir(node);
     let logs = list_logs(&dir)?;
     let is_empty = logs.is_empty();
-    let plan = tokio::task::spawn_blocking(move || plan_replay(logs, goal.until))
+    let until = goal.until;
+    let plan = tokio::task::spawn_blocking(move || plan_replay(logs, until))
         .await
         .map_err(Error::internal)??;
     let executed = compact(&session.scalar(ACTION, "SELECT @@GLOBAL.gtid_executed").await?);

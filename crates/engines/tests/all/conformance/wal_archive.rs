@@ -117,13 +117,13 @@ async fn restore_to_time(
     fixture.backups().prepare_restore(&isolated, &metadata).await.unwrap();
     let fetched = isolated.paths.data.join("fetched");
     copy_segments(fixture, archiver, spool.0, spool.1, &fetched);
-    archiver.prepare_replay(&isolated, &fetched, until).await.unwrap();
+    let target = ReplayTarget { until, is_end: false, stop: None };
+    archiver.prepare_replay(&isolated, &fetched, &target).await.unwrap();
     assert!(!fetched.exists());
     let instance = InstanceId(format!("{}.restored", node.plan.id));
     fixture.launch(&isolated, &instance, Some(0)).await;
     fixture.try_wait_for(&isolated, &instance, is_ready).await.unwrap();
-    let check =
-        archiver.finish_replay(&isolated, ReplayTarget { until, is_end: false }).await.unwrap();
+    let check = archiver.finish_replay(&isolated, &target).await.unwrap();
     assert!(check.ok, "{check:?}");
     let uncounted =
         BackupMetadata { exact: Default::default(), estimates: Default::default(), ..metadata };

@@ -79,6 +79,7 @@ pub(crate) fn part(storage: &StorageId, line: &str, from: u64, to: u64) -> WalPa
         bytes: to - from,
         lock: None,
         damage: None,
+        has_changes: false,
     }
 }
 

@@ -254,6 +254,7 @@ pub(super) async fn log_queries(p: Place) {
         bytes: 32,
         lock: None,
         damage: None,
+        has_changes: false,
     };
     let old = part(at(1));
     let mut new = part(at(2));

@@ -1,0 +1,165 @@
+//! Revert the rows or keys of one change in the running cluster, or only count them.
+//!
+//! The commit is the point of no return. The step before it does all that can be refused, in a
+//! transaction that the agent keeps open.
+
+use crate::{
+    App,
+    app::call_agent,
+    ops::{restores::change_source::ChangeSource, submit::label},
+    services::clusters::topology,
+};
+use mainstay_drivers::{changes::UndoSpec, engine::NodePlan};
+use mainstay_model::{Error, ErrorCode, NodeId, Result, change::UndoCounts, output};
+use mainstay_operations::{LockMode, Operation, OperationOutcome, StepContext, Tx, Wording, steps};
+use mainstay_rpc::verbs::{self, CommitUndo, EndUndo, HasChangedRows, SaveChangedRows};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub source: ChangeSource,
+    /// The temporary nodes with the data before and after the change.
+    pub nodes: [NodeId; 2],
+    pub spec: UndoSpec,
+    pub count_only: bool,
+    /// What was counted, or what the transaction has.
+    pub counts: UndoCounts,
+}
+
+steps! {
+    Read = effect("read", "Read the rows before and after the change, in temporary instances", undo),
+    Compare = effect("compare", "Compare the rows with the live ones", undo),
+    Commit = effect("commit", "Commit the undo in one transaction", no_undo("past the point of no return")).no_return(),
+    CleanUp = effect("clean_up", "Clean up", no_undo("there is nothing to bring back")),
+}
+
+pub struct UndoChange;
+
+impl Operation for UndoChange {
+    type AppState = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "undo_change";
+    const WORDING: Wording =
+        Wording::new("Count or undo a change", "could not undo a change of {}")
+            .named("undo of a change")
+            .progress(
+                "Comparing a change with the data of {}",
+                "Compared a change with the data of {}",
+            );
+    /// The lock is shared like that of a backup, so that a failover does not wait for this
+    /// operation.
+    const LOCK: LockMode = LockMode::Shared;
+
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        match step {
+            Effect::Read => read(cx, state).await,
+            Effect::Compare => {
+                state.counts = compare(cx, state).await?;
+                Ok(())
+            }
+            Effect::Commit => commit(cx, state).await,
+            Effect::CleanUp => clean_up(cx, state).await,
+        }
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        match step {
+            UndoEffect::Read => state.source.remove_nodes(cx, &state.nodes).await,
+            UndoEffect::Compare => clean_up(cx, state).await,
+        }
+    }
+
+    fn needs_step(&self, step: Steps, state: &State) -> bool {
+        step != Steps::Commit || !state.count_only
+    }
+
+    async fn finished(
+        &self,
+        end: OperationOutcome<'_>,
+        cx: &StepContext<App>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
+        if end == OperationOutcome::Succeeded && !state.count_only && state.counts.written() > 0 {
+            state.source.mark_undone(cx, tx).await?;
+        }
+        Ok(())
+    }
+
+    fn output(&self, state: &State) -> impl Serialize {
+        output::ChangeUndone {
+            change: state.source.change.id.clone(),
+            undone: !state.count_only,
+            tables: state.counts.tables.clone(),
+            notes: state.counts.notes.clone(),
+        }
+    }
+}
+
+async fn primary_plan(cx: &StepContext<App>, state: &State) -> Result<NodePlan> {
+    topology::load(&cx.app, &state.source.change.cluster).await?.primary_plan()
+}
+
+/// Saves the change's rows on the primary's host, unless it has them.
+async fn read(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let State { source, nodes, .. } = state;
+    let target = primary_plan(cx, state).await?;
+    let id = source.change.id.clone();
+    if !call_agent(cx, HasChangedRows { target: target.clone(), id: id.clone() }).await? {
+        let (before, after) = futures::join!(
+            Box::pin(source.restore(cx, &nodes[0], false)),
+            Box::pin(source.restore(cx, &nodes[1], true))
+        );
+        let label = label(ChangeSource::PURPOSE, &cx.operation);
+        let change = source.change.change.clone();
+        let save = SaveChangedRows { before: before?, after: after?, label, target, id, change };
+        call_agent(cx, save).await.map_err(|e| source.with_advice(e))?;
+    }
+    source.remove_nodes(cx, nodes).await
+}
+
+/// Counts or reverts the rows. If they are no longer saved, as after a restart, they are read again.
+async fn compare(cx: &StepContext<App>, state: &State) -> Result<UndoCounts> {
+    let undo = verbs::UndoChange {
+        target: primary_plan(cx, state).await?,
+        id: state.source.change.id.clone(),
+        spec: state.spec.clone(),
+        count_only: state.count_only,
+    };
+    let compared = match call_agent(cx, undo.clone()).await {
+        Err(e) if e.code == ErrorCode::NotRestored => {
+            read(cx, state).await?;
+            call_agent(cx, undo).await
+        }
+        compared => compared,
+    };
+    compared.map_err(|e| state.source.with_advice(e))
+}
+
+/// Commits the open transaction. If that is gone, as after a crash, it was either committed or
+/// rolled back. A second comparison shows which: it finds nothing to write, or writes it again.
+async fn commit(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let commit = CommitUndo { target: primary_plan(cx, state).await?, spec: state.spec.clone() };
+    if call_agent(cx, commit.clone()).await? {
+        return Ok(());
+    }
+    let again = compare(cx, state).await?;
+    if !call_agent(cx, commit).await? {
+        let reason = "the transaction of the undo was rolled back before its commit";
+        return Err(Error::unavailable(ErrorCode::Interrupted, reason));
+    }
+    if again.written() > 0 && again.tables != state.counts.tables {
+        state.counts = again;
+        let note = "an earlier attempt was interrupted at its commit; what it may have undone is \
+                    counted as unchanged";
+        state.counts.notes.push(note.into());
+    }
+    Ok(())
+}
+
+async fn clean_up(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let end = EndUndo { target: primary_plan(cx, state).await?, spec: state.spec.clone() };
+    call_agent(cx, end).await?;
+    state.source.remove_nodes(cx, &state.nodes).await
+}

@@ -1,0 +1,274 @@
+//! Finds the rows that differ between two states of a table, and saves them in files.
+//!
+//! The rows of both states are written to disk. They are divided by the hash of their key until one
+//! share fits into memory, so neither their order nor their number matters.
+
+use super::{
+    display::{Names, RowList},
+    rows::{RowFile, RowReader, decode, values},
+    rule::RowChange,
+};
+use mainstay_drivers::{Result, changes::SAMPLE_FILE, files};
+use mainstay_model::Error;
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::HashMap,
+    hash::{BuildHasher, RandomState},
+    path::{Path, PathBuf},
+};
+
+const TABLES_FILE: &str = "tables.json";
+/// The size of the earlier state's rows that are compared in memory.
+const SHARE_BYTES: u64 = if cfg!(test) { 1 << 10 } else { 16 << 20 };
+const MAX_SHARES: u64 = 128;
+/// A share that is still too large after this many divisions has very large rows.
+const MAX_DEPTH: u32 = 3;
+/// The sample has this many rows of each kind of change, for each table.
+const SAMPLE_ROWS: usize = 50;
+
+/// A table as it was at the time of the change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedTable {
+    pub database: String,
+    /// The name, as an effect has it.
+    pub name: String,
+    /// The names of the columns whose values are saved.
+    pub columns: Vec<String>,
+    /// The type of each of them, in a form that the engine chooses.
+    pub types: Vec<String>,
+    /// The indexes of the columns of the key by which rows are compared.
+    pub key: Vec<usize>,
+}
+
+impl SavedTable {
+    pub(super) fn names(&self) -> Names<'_> {
+        Names { table: &self.name, columns: &self.columns, key: &self.key }
+    }
+}
+
+/// What the change did to a row. An undo takes them in this order, as a row that it deletes or
+/// updates may have a unique value that another row needs back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Phase {
+    Inserted,
+    Updated,
+    Deleted,
+}
+
+impl Phase {
+    pub const ALL: [Phase; 3] = [Phase::Inserted, Phase::Updated, Phase::Deleted];
+
+    fn path(self, dir: &Path, table: usize) -> PathBuf {
+        dir.join(format!("{table}.{}", self as u8))
+    }
+}
+
+/// Reads the saved rows of one table and phase.
+pub(super) struct ChangeReader(RowReader, Phase);
+
+impl ChangeReader {
+    pub fn open(dir: &Path, table: usize, phase: Phase) -> Result<ChangeReader> {
+        Ok(ChangeReader(RowReader::open(&phase.path(dir, table))?, phase))
+    }
+
+    pub fn next(&mut self) -> Result<Option<RowChange>> {
+        let Some(row) = self.0.next()?.as_deref().and_then(decode) else { return Ok(None) };
+        Ok(Some(match self.1 {
+            Phase::Inserted => RowChange::Inserted(row),
+            Phase::Deleted => RowChange::Deleted(row),
+            Phase::Updated => {
+                let after = self.0.next()?.as_deref().and_then(decode);
+                let after = after.ok_or_else(|| Error::internal("a saved row is cut off"))?;
+                RowChange::Updated { before: row, after }
+            }
+        }))
+    }
+}
+
+/// Returns the tables of which a [`RowSaver`] has saved rows.
+pub fn saved_tables(dir: &Path) -> Result<Vec<SavedTable>> {
+    serde_json::from_slice(&files::read(dir.join(TABLES_FILE))?).map_err(Error::internal)
+}
+
+/// Saves the rows of a change, one table after the other.
+pub struct RowSaver {
+    dir: PathBuf,
+    tables: Vec<SavedTable>,
+}
+
+impl RowSaver {
+    pub fn new(dir: &Path) -> RowSaver {
+        RowSaver { dir: dir.into(), tables: vec![] }
+    }
+
+    fn state_paths(&self) -> [PathBuf; 2] {
+        ["before", "after"].map(|name| self.dir.join(name))
+    }
+
+    /// Returns the files for a table's rows before and after the change. A row that is the same in
+    /// both may be left out of both.
+    pub fn begin_table(&self) -> Result<[RowFile; 2]> {
+        let [before, after] = self.state_paths();
+        Ok([RowFile::create(&before)?, RowFile::create(&after)?])
+    }
+
+    /// Saves what differs between the two files. A table without a difference is left out.
+    pub async fn end_table(&mut self, table: SavedTable, states: [RowFile; 2]) -> Result<()> {
+        states.into_iter().try_for_each(RowFile::close)?;
+        let paths = self.state_paths();
+        let create = |phase: Phase| RowFile::create(&phase.path(&self.dir, self.tables.len()));
+        let mut comparison = Comparison {
+            key: table.key.clone(),
+            inserted: create(Phase::Inserted)?,
+            updated: create(Phase::Updated)?,
+            deleted: create(Phase::Deleted)?,
+            differs: false,
+        };
+        let compare = move || -> Result<bool> {
+            comparison.compare(&paths, 0)?;
+            let Comparison { inserted, updated, deleted, differs, .. } = comparison;
+            [inserted, updated, deleted].into_iter().try_for_each(RowFile::close)?;
+            Ok(differs)
+        };
+        if tokio::task::spawn_blocking(compare).await.map_err(Error::internal)?? {
+            self.tables.push(table);
+        }
+        Ok(())
+    }
+
+    /// Writes the list of the tables, and the sample.
+    pub fn finish(self) -> Result<()> {
+        let mut sample = RowList::create(&self.dir.join(SAMPLE_FILE))?;
+        for (index, table) in self.tables.iter().enumerate() {
+            for phase in Phase::ALL.into_iter().rev() {
+                let mut reader = ChangeReader::open(&self.dir, index, phase)?;
+                for change in std::iter::from_fn(|| reader.next().transpose()).take(SAMPLE_ROWS) {
+                    sample.push(&table.names().show(&change?, None, None))?;
+                }
+            }
+        }
+        sample.close()?;
+        let tables = serde_json::to_vec(&self.tables).map_err(Error::internal)?;
+        Ok(files::write(self.dir.join(TABLES_FILE), tables)?)
+    }
+}
+
+struct Comparison {
+    key: Vec<usize>,
+    inserted: RowFile,
+    updated: RowFile,
+    deleted: RowFile,
+    differs: bool,
+}
+
+impl Comparison {
+    fn key(&self, record: &[u8]) -> Vec<u8> {
+        let mut key = vec![];
+        for index in &self.key {
+            let value = values(record).nth(*index).flatten().unwrap_or_default();
+            key.extend_from_slice(&value.len().to_le_bytes());
+            key.extend_from_slice(value);
+        }
+        key
+    }
+
+    /// Compares two files, and deletes them.
+    fn compare(&mut self, paths: &[PathBuf; 2], depth: u32) -> Result<()> {
+        let [before, after] = paths;
+        let bytes = files::metadata(before)?.len();
+        if bytes <= SHARE_BYTES || depth == MAX_DEPTH {
+            self.compare_in_memory(before, after)?;
+            return Ok(paths.iter().try_for_each(files::remove_file)?);
+        }
+        let shares = (2 * bytes / SHARE_BYTES).min(MAX_SHARES);
+        let share_path = |path: &Path, share: u64| path.with_added_extension(share.to_string());
+        let hasher = RandomState::new();
+        for path in paths {
+            let outputs = (0..shares).map(|share| RowFile::create(&share_path(path, share)));
+            let mut outputs = outputs.collect::<Result<Vec<_>>>()?;
+            let mut input = RowReader::open(path)?;
+            while let Some(record) = input.next()? {
+                let share = hasher.hash_one(self.key(&record)) % shares;
+                outputs[share as usize].push_record(&record)?;
+            }
+            outputs.into_iter().try_for_each(RowFile::close)?;
+            files::remove_file(path)?;
+        }
+        for share in 0..shares {
+            self.compare(&[share_path(before, share), share_path(after, share)], depth + 1)?;
+        }
+        Ok(())
+    }
+
+    fn compare_in_memory(&mut self, before: &Path, after: &Path) -> Result<()> {
+        // The rows keep the order in which they were read.
+        let mut earlier: Vec<Option<Vec<u8>>> = vec![];
+        let mut places = HashMap::new();
+        let mut input = RowReader::open(before)?;
+        while let Some(record) = input.next()? {
+            if places.insert(self.key(&record), earlier.len()).is_some() {
+                return Err(Error::integrity("two restored rows of a table have the same key"));
+            }
+            earlier.push(Some(record));
+        }
+        let mut input = RowReader::open(after)?;
+        while let Some(record) = input.next()? {
+            match places.get(&self.key(&record)).and_then(|place| earlier[*place].take()) {
+                Some(old) if old == record => continue,
+                Some(old) => {
+                    self.updated.push_record(&old)?;
+                    self.updated.push_record(&record)?;
+                }
+                None => self.inserted.push_record(&record)?,
+            }
+            self.differs = true;
+        }
+        for record in earlier.into_iter().flatten() {
+            self.deleted.push_record(&record)?;
+            self.differs = true;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
+    use std::collections::BTreeMap;
+
+    #[tokio::test]
+    async fn the_saved_rows_lead_from_one_state_to_the_other() {
+        for seed in 0..20 {
+            let mut random = StdRng::seed_from_u64(seed);
+            let dir = tempfile::tempdir().unwrap();
+            let mut saver = RowSaver::new(dir.path());
+            let mut files = saver.begin_table().unwrap();
+            let mut states = [BTreeMap::new(), BTreeMap::new()];
+            for key in 0..seed * 30 + 30 {
+                for (state, file) in states.iter_mut().zip(&mut files) {
+                    let values = [None, Some(vec![]), Some(vec![0; 9])];
+                    let Some(value) = values.get(random.random_range(0..4)) else { continue };
+                    let row = vec![value.clone(), Some(key.to_string().into_bytes())];
+                    file.push(row.iter().map(Option::as_deref)).unwrap();
+                    state.insert(row[1].clone(), row);
+                }
+            }
+            let columns = vec!["value".into(), "id".into()];
+            let (database, name) = ("shop".into(), "orders".into());
+            let table = SavedTable { database, name, columns, types: vec![], key: vec![1] };
+            saver.end_table(table, files).await.unwrap();
+            saver.finish().unwrap();
+            let [mut state, wanted] = states;
+            for phase in Phase::ALL {
+                let mut reader = ChangeReader::open(dir.path(), 0, phase).unwrap();
+                while let Some(change) = reader.next().unwrap() {
+                    assert_ne!(change.before(), change.after());
+                    assert_eq!(state.remove(&change.row()[1]).as_ref(), change.before());
+                    state.extend(change.after().map(|row| (row[1].clone(), row.clone())));
+                }
+            }
+            assert_eq!(state, wanted, "seed {seed}");
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Files of rows. A record is its length, and each value is its length followed by its bytes.
+
+use mainstay_drivers::{Result, files};
+use mainstay_model::Error;
+use std::{
+    fs::File,
+    io::{BufRead, BufReader, BufWriter, Read, Write},
+    path::Path,
+};
+
+/// A value as the engine prints and reads it. `None` is NULL.
+pub type Value = Option<Vec<u8>>;
+pub type Row = Vec<Value>;
+
+const NULL: u32 = u32::MAX;
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// Writes rows to a file.
+pub struct RowFile {
+    file: BufWriter<File>,
+    record: Vec<u8>,
+}
+
+impl RowFile {
+    pub(super) fn create(path: &Path) -> Result<RowFile> {
+        let file = BufWriter::with_capacity(BUFFER_BYTES, files::create(path)?);
+        Ok(RowFile { file, record: vec![] })
+    }
+
+    pub fn push<'a>(&mut self, values: impl IntoIterator<Item = Option<&'a [u8]>>) -> Result<()> {
+        let mut record = std::mem::take(&mut self.record);
+        record.clear();
+        for value in values {
+            let length = value.map_or(Ok(NULL), |bytes| u32::try_from(bytes.len()));
+            record.extend_from_slice(&length.map_err(Error::internal)?.to_le_bytes());
+            record.extend_from_slice(value.unwrap_or_default());
+        }
+        self.push_record(&record)?;
+        self.record = record;
+        Ok(())
+    }
+
+    pub(super) fn push_record(&mut self, record: &[u8]) -> Result<()> {
+        self.file.write_all(&(record.len() as u64).to_le_bytes())?;
+        Ok(self.file.write_all(record)?)
+    }
+
+    pub(super) fn close(mut self) -> Result<()> {
+        Ok(self.file.flush()?)
+    }
+}
+
+/// Reads the records of a [`RowFile`].
+pub(super) struct RowReader(BufReader<File>);
+
+impl RowReader {
+    pub fn open(path: &Path) -> Result<RowReader> {
+        Ok(RowReader(BufReader::with_capacity(BUFFER_BYTES, files::open(path)?)))
+    }
+
+    pub fn next(&mut self) -> Result<Option<Vec<u8>>> {
+        if self.0.fill_buf()?.is_empty() {
+            return Ok(None);
+        }
+        let mut length = [0; 8];
+        self.0.read_exact(&mut length)?;
+        let length = u64::from_le_bytes(length);
+        let mut record = Vec::with_capacity(BUFFER_BYTES.min(length as usize));
+        if self.0.by_ref().take(length).read_to_end(&mut record)? as u64 != length {
+            return Err(Error::internal("a file of saved rows is cut off"));
+        }
+        Ok(Some(record))
+    }
+}
+
+/// Returns the values of a record.
+pub(super) fn values(mut record: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
+    std::iter::from_fn(move || {
+        let (length, rest) = record.split_first_chunk()?;
+        let length = Some(u32::from_le_bytes(*length)).filter(|length| *length != NULL);
+        let (value, rest) = rest.split_at_checked(length.unwrap_or(0) as usize)?;
+        record = rest;
+        Some(length.map(|_| value))
+    })
+}
+
+/// Returns the row of a record. An empty record stands for a row that does not exist.
+pub(super) fn decode(record: &[u8]) -> Option<Row> {
+    (!record.is_empty()).then(|| values(record).map(|value| value.map(Vec::from)).collect())
+}
+
+pub(super) fn select(row: &Row, columns: &[usize]) -> Row {
+    columns.iter().map(|index| row[*index].clone()).collect()
+}

@@ -1,0 +1,144 @@
+//! The rule of an undo. It compares one row's states just before the change, just after it, and
+//! now.
+
+use super::rows::Row;
+
+/// A row that the change has touched.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum RowChange {
+    Inserted(Row),
+    Updated { before: Row, after: Row },
+    Deleted(Row),
+}
+
+/// Why a row stays as it is now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Reason {
+    ChangedSince,
+    DeletedSince,
+    HasSuccessor,
+    /// The following three have the name of a foreign key, and the last one that of a constraint.
+    IsReferredTo(String),
+    LacksParent(String),
+    HasOtherParent(String),
+    Refused(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Decision {
+    Insert,
+    /// The columns with these indexes get their earlier values.
+    Update(Vec<usize>),
+    Delete,
+    /// The row is as before the change already.
+    Nothing,
+    Keep(Reason),
+}
+
+impl RowChange {
+    pub fn before(&self) -> Option<&Row> {
+        match self {
+            RowChange::Inserted(_) => None,
+            RowChange::Updated { before, .. } | RowChange::Deleted(before) => Some(before),
+        }
+    }
+
+    pub fn after(&self) -> Option<&Row> {
+        match self {
+            RowChange::Deleted(_) => None,
+            RowChange::Updated { after, .. } | RowChange::Inserted(after) => Some(after),
+        }
+    }
+
+    /// The row that an undo writes or deletes.
+    pub fn row(&self) -> &Row {
+        match self {
+            RowChange::Updated { before: row, .. }
+            | RowChange::Deleted(row)
+            | RowChange::Inserted(row) => row,
+        }
+    }
+
+    /// The indexes of the columns that the change has set.
+    pub fn columns(&self) -> Vec<usize> {
+        let differs = |index: &usize| match self {
+            RowChange::Updated { before, after } => before[*index] != after[*index],
+            RowChange::Inserted(_) | RowChange::Deleted(_) => true,
+        };
+        (0..self.row().len()).filter(differs).collect()
+    }
+
+    pub fn decide(&self, now: Option<&Row>) -> Decision {
+        match (self, now) {
+            (RowChange::Deleted(_), None) => Decision::Insert,
+            (RowChange::Deleted(before), Some(now)) if before == now => Decision::Nothing,
+            (RowChange::Deleted(_), Some(_)) => Decision::Keep(Reason::HasSuccessor),
+            (RowChange::Inserted(_), None) => Decision::Nothing,
+            (RowChange::Inserted(after), Some(now)) if after == now => Decision::Delete,
+            (RowChange::Inserted(_), Some(_)) => Decision::Keep(Reason::ChangedSince),
+            (RowChange::Updated { .. }, None) => Decision::Keep(Reason::DeletedSince),
+            (RowChange::Updated { before, after }, Some(now)) => {
+                let columns = self.columns();
+                let is_like = |row: &Row| columns.iter().all(|index| row[*index] == now[*index]);
+                if is_like(after) {
+                    Decision::Update(columns)
+                } else if is_like(before) {
+                    Decision::Nothing
+                } else {
+                    Decision::Keep(Reason::ChangedSince)
+                }
+            }
+        }
+    }
+}
+
+impl std::fmt::Display for Reason {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Reason::ChangedSince => f.write_str("it was changed again"),
+            Reason::DeletedSince => f.write_str("it was deleted since"),
+            Reason::HasSuccessor => f.write_str("a new row has its key"),
+            Reason::IsReferredTo(key) => write!(f, "other rows refer to it (foreign key {key})"),
+            Reason::LacksParent(key) => {
+                write!(f, "the row that it referred to is gone (foreign key {key})")
+            }
+            Reason::HasOtherParent(key) => {
+                write!(f, "a new row has the key that it referred to (foreign key {key})")
+            }
+            Reason::Refused(constraint) => write!(f, "{constraint} refuses its earlier values"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Decision::*, Reason::*, *};
+
+    /// Each letter is a column, and `-` is NULL.
+    fn row(letters: &str) -> Row {
+        letters.bytes().map(|letter| (letter != b'-').then(|| vec![letter])).collect()
+    }
+
+    #[test]
+    fn only_what_the_change_left_is_reverted() {
+        let updated = RowChange::Updated { before: row("1a-x"), after: row("1bcx") };
+        let deleted = RowChange::Deleted(row("1a"));
+        let inserted = RowChange::Inserted(row("1a"));
+        for (change, now, decision) in [
+            (&updated, Some("1bcx"), Update(vec![1, 2])),
+            (&updated, Some("1bcy"), Update(vec![1, 2])),
+            (&updated, Some("1bdx"), Keep(ChangedSince)),
+            (&updated, Some("1acx"), Keep(ChangedSince)),
+            (&updated, Some("1a-y"), Nothing),
+            (&updated, None, Keep(DeletedSince)),
+            (&deleted, None, Insert),
+            (&deleted, Some("1a"), Nothing),
+            (&deleted, Some("1b"), Keep(HasSuccessor)),
+            (&inserted, Some("1a"), Delete),
+            (&inserted, Some("1-"), Keep(ChangedSince)),
+            (&inserted, None, Nothing),
+        ] {
+            assert_eq!(change.decide(now.map(row).as_ref()), decision, "{change:?}, {now:?}");
+        }
+    }
+}

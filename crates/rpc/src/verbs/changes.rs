@@ -1,0 +1,38 @@
+//! Verbs that search the changes of a cluster, and undo one.
+
+use super::{Done, Verb};
+use mainstay_drivers::{changes::UndoSpec, engine::NodePlan, storage::RepositoryRef};
+use mainstay_model::{
+    NodeId,
+    change::{Change, ChangeFilter, ChangedRow, UndoCounts},
+};
+use serde::{Deserialize, Serialize};
+
+/// A page of the sample or of the kept rows of a change.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct ChangedRowPage {
+    pub rows: Vec<ChangedRow>,
+    /// The `offset` of the next page.
+    pub next: Option<u64>,
+}
+
+verbs! {
+    /// Returns the newest changes that match, at most `limit`, from one part of a WAL archive.
+    SearchChanges { repository: RepositoryRef, snapshot: String, filter: ChangeFilter, limit: usize } -> Vec<Change>;
+    /// Fails if the running primary `target` shows that the change cannot be undone exactly.
+    CheckUndo { target: NodePlan, spec: UndoSpec } -> Done where on target.id;
+    /// Returns whether `target` has the saved rows of the change with this `id`.
+    HasChangedRows { target: NodePlan, id: String } -> bool where on target.id;
+    /// Saves what differs between the data that `StageRestore` staged in `label` of the temporary
+    /// nodes `before` and `after`. It is kept next to the data of `target`, for an hour.
+    SaveChangedRows { before: NodePlan, after: NodePlan, label: String, target: NodePlan, id: String, change: Change } -> Done where on target.id;
+    /// Reads a sample of the saved rows, or with `kept` those that the last `UndoChange` has kept.
+    ReadChangedRows { target: NodePlan, id: String, kept: bool, offset: u64, limit: usize } -> ChangedRowPage where on target.id;
+    /// Reverts the saved rows in `target`, and keeps the transaction open for a short time. With
+    /// `count_only`, it only compares them.
+    UndoChange { target: NodePlan, id: String, spec: UndoSpec, count_only: bool } -> UndoCounts where on target.id;
+    /// Commits the transaction of `UndoChange`. Returns false if there is none any more.
+    CommitUndo { target: NodePlan, spec: UndoSpec } -> bool where on target.id;
+    /// Rolls back the transaction of `UndoChange` if it is open, and removes what is left.
+    EndUndo { target: NodePlan, spec: UndoSpec } -> Done where on target.id;
+}
