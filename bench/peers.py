@@ -95,11 +95,11 @@ class PgBackRest:
         kind, self.full = ("incr" if self.full else "full"), True
         return adding(self.repo, lambda: pipeline(["pgbackrest", *self.options, f"--type={kind}", "backup"], user=USER))
 
-    def restore(self, target):
+    def restore(self, target, *more):
         os.mkdir(target); os.chmod(target, 0o700); shutil.chown(target, USER or os.getuid(), USER or os.getgid())
         less = self._for("--compress", "--start-fast", "--pg1-socket", "--pg1-user")
         options = [f"--pg1-path={target}" if o.startswith("--pg1-path") else o for o in less]
-        return pipeline(["pgbackrest", *options, "restore"], user=USER)
+        return pipeline(["pgbackrest", *options, *more, "restore"], user=USER)
 
     def restore_delta(self):
         """Returns the stopped server's own files to the end of the last backup."""

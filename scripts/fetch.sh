@@ -28,6 +28,7 @@ fetch() {
   debezium) debezium 3.3.2.Final ;;
   django) python django-requirements.txt ;;
   synapse) python synapse-requirements.txt ;;
+  django-rq) python django-rq-requirements.txt ;;
   wagtail) python wagtail-requirements.txt ;;
   gitea) conda gitea=1.25.5 ;;
   php-applications) build php-applications ;;

@@ -6,6 +6,7 @@ import secrets
 import textwrap
 import time
 from abc import ABC, abstractmethod
+from pathlib import Path
 from typing import Any, ClassVar
 
 from browser import Browser
@@ -60,11 +61,11 @@ class Application(ABC):
 
 
 class Mainstay:
-    def __init__(self, machine: Machine, source: Source) -> None:
+    def __init__(self, machine: Machine, engine_dirs: list[Path]) -> None:
         self.machine = machine
         self.data = machine.folder / "data"
         flags = ["--listen=127.0.0.1:0", "--disable-task=schedule,self_backup", "--backup-priority=normal"]
-        engines = [f"--engine-dir={folder}" for folder in source.engine_dirs]
+        engines = [f"--engine-dir={folder}" for folder in engine_dirs]
         server = machine.start("mainstay", MAINSTAY, "up", "--data-dir", self.data, *flags, *engines)
         machine.callback(machine.run, MAINSTAY, "down", "--engines", "--data-dir", self.data)
         server.wait_for(lambda: self.json("cluster", "list"))
@@ -185,7 +186,7 @@ def move_in(kind: type[Application]) -> None:
     with Machine() as machine:
         scenario = Scenario(machine, kind)
         scenario.install()
-        mainstay = Mainstay(machine, scenario.source)
+        mainstay = Mainstay(machine, scenario.source.engine_dirs)
         scenario.migrate(mainstay, "moved")
         scenario.promote(mainstay, "moved")
         scenario.restore(mainstay, "moved", "restored")

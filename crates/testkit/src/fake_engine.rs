@@ -11,6 +11,7 @@
 mod accounts;
 pub mod attached;
 mod capture;
+mod changes;
 pub mod cold;
 mod console;
 mod database;
@@ -25,6 +26,7 @@ pub mod migration;
 mod replicas;
 mod rewind;
 mod script;
+mod segments;
 pub mod shards;
 pub mod upgrade;
 mod upkeep;

@@ -119,7 +119,7 @@ fn the_table_says_what_was_agreed() {
         (
             RouteAccess::Role(Role::Viewer),
             "listEngineBuilds listClusters showCluster showRepair showActivity listBackups showBackup listSchedules showSchedule previewSchedule planRestore listOperations watchOperation \
-             followChanges listPlans listStorages listNotifiers showNotifier listAlerts showAlert showThresholds listDisks listDrills listAssertions \
+             listChanges showChange followChanges listPlans listStorages listNotifiers showNotifier listAlerts showAlert showThresholds listDisks listDrills listAssertions \
              showRestoreSteps listHosts showHost showCoordination showHighAvailability listGroups showGroup listGroupBackups showGroupBackup listGroupSchedules previewGroupSchedule",
         ),
         (
@@ -131,7 +131,7 @@ fn the_table_says_what_was_agreed() {
         (
             RouteAccess::Role(Role::Admin),
             "installEngine updateEngines verifyEngine createCluster reindexCluster createExtension removeExtension upgradeCluster cancelUpgrade undoUpgrade finalizeUpgrade copyCluster refreshCopy stopCluster moveEndpoint rotateCredentials showCredentials setAllowList setPooling setExtraEndpoint patchSettings patchThresholds addNode removeNode promoteNode \
-             moveNode resyncCluster forceCancelOperation createGroup setGroup deleteGroup setGroupSchedule setSchedule pauseSchedule resumeSchedule removeSchedule downloadBackup deleteBackup setBackupPolicy applyBackupPolicy undoRestore extractTable addMissingRows openBackup showBackupContents queryBackup exportTable setAssertions tryAssertions openTerminal \
+             moveNode resyncCluster forceCancelOperation createGroup setGroup deleteGroup setGroupSchedule setSchedule pauseSchedule resumeSchedule removeSchedule downloadBackup deleteBackup setBackupPolicy applyBackupPolicy undoRestore extractTable addMissingRows undoChange listChangedRows openBackup showBackupContents queryBackup exportTable setAssertions tryAssertions openTerminal \
              listAudit exportAudit",
         ),
         (

@@ -128,10 +128,10 @@ fn redis_error(e: redis::RedisError) -> Error {
     Error::failed(ErrorCode::DemoClient, format!("a command of the demo failed: {e}"))
 }
 
-struct Sql(tokio_postgres::Client);
+pub struct Sql(tokio_postgres::Client);
 
 impl Sql {
-    async fn connect(credentials: &Credentials) -> Result<Sql> {
+    pub async fn connect(credentials: &Credentials) -> Result<Sql> {
         let mut config = tokio_postgres::Config::new();
         config
             .host(&credentials.host)
@@ -145,11 +145,16 @@ impl Sql {
         Ok(Sql(client))
     }
 
-    async fn run(&self, sql: &str) -> Result<()> {
+    /// Returns the number of rows that the statement has written.
+    pub async fn count(&self, sql: &str) -> Result<u64> {
+        self.0.execute(sql, &[]).await.map_err(sql_error)
+    }
+
+    pub async fn run(&self, sql: &str) -> Result<()> {
         self.0.batch_execute(sql).await.map_err(sql_error)
     }
 
-    async fn fingerprint(&self) -> Result<Fingerprint> {
+    pub async fn fingerprint(&self) -> Result<Fingerprint> {
         let sql = "select count(*), coalesce(md5(string_agg(md5(o::text), '' order by id)), '') from orders o";
         let row = self.0.query_one(sql, &[]).await.map_err(sql_error)?;
         let count: i64 = row.try_get(0).map_err(sql_error)?;

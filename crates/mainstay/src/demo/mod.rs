@@ -1,9 +1,10 @@
-//! `mainstay demo`: creates, backs up, damages and restores clusters on real engines, through the
+//! `mainstay demo`: creates, backs up, damages and repairs clusters on real engines, through the
 //! same API and endpoints as any user. The figures that it prints at the end are measured during
 //! the run.
 
 mod data;
 mod disaster;
+mod mistake;
 mod workspace;
 
 use data::{Data, Fingerprint};
@@ -93,6 +94,7 @@ async fn run_all(workspace: &DemoWorkspace, args: &Demo) -> Outcome<(Server, Str
         );
         delete_cluster(&server, &format!("{name}-copy")).await?;
     }
+    let undo = mistake::make_and_undo(&session, CLUSTERS[0].0, args.rows).await?;
     let (server, mut faults, recovery) =
         disaster::lose_and_recover(workspace, server, kit, engine_dirs, args.rows).await?;
     faults.extend(all_timings.iter().flat_map(|timings| timings.faults.clone()));
@@ -104,7 +106,7 @@ async fn run_all(workspace: &DemoWorkspace, args: &Demo) -> Outcome<(Server, Str
     Ok((
         server,
         format!(
-            "\n{}\n\nAll rows and keys were restored, in place and in the new clusters.\n\n{recovery}",
+            "\n{}\n\nAll rows and keys were restored, in place and in the new clusters.\n{undo}\n\n{recovery}",
             table(&all_timings)
         ),
     ))

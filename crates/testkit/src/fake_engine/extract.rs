@@ -128,10 +128,10 @@ impl Extractor for FakeEngine {
 }
 
 /// Rows that are appended to the log when they are committed.
-struct InsertedRows {
-    engine: FakeEngine,
-    data: PathBuf,
-    rows: Vec<String>,
+pub(super) struct InsertedRows {
+    pub engine: FakeEngine,
+    pub data: PathBuf,
+    pub rows: Vec<String>,
 }
 
 #[async_trait]

@@ -5,10 +5,12 @@
 use super::{
     FakeEngine,
     database::{position_of, read_db, read_log, write_log},
+    segments::{read_segment, segment_path, segment_starts},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
+    changes::ChangeLog,
     engine::Node,
     wal_archive::{
         ReplayTarget, SEGMENTS_DIR, SpoolEnd, WalArchiver, WalReceiver, WalSegment, replay_error,
@@ -21,28 +23,6 @@ use std::{
 };
 
 const SEGMENT_ROWS: usize = 16;
-
-fn segment_path(dir: &Path, first: usize) -> PathBuf {
-    dir.join(format!("{first:010}"))
-}
-
-/// Returns the number of the first row of each segment in `dir`, in order.
-fn segment_starts(dir: &Path) -> Vec<usize> {
-    let names = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    let mut starts: Vec<usize> =
-        names.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
-    starts.sort();
-    starts
-}
-
-/// Returns the time and the row of each line of a segment. A line is `<microseconds> <row>`.
-fn read_segment(file: &Path) -> Vec<(i64, String)> {
-    let text = std::fs::read_to_string(file).unwrap_or_default();
-    let row = |line: &str| {
-        Some((line.split_once(' ')?.0.parse().ok()?, line.split_once(' ')?.1.to_string()))
-    };
-    text.lines().filter_map(row).collect()
-}
 
 #[async_trait]
 impl WalArchiver for FakeEngine {
@@ -112,6 +92,10 @@ impl WalArchiver for FakeEngine {
         Ok(segments)
     }
 
+    fn changes(&self) -> Option<&dyn ChangeLog> {
+        Some(self)
+    }
+
     async fn release_wal(&self, _: &Node) -> Result<()> {
         self.faults.before("engine.release_log").await?;
         self.faults.after("engine.release_log")
@@ -134,7 +118,12 @@ impl WalArchiver for FakeEngine {
             );
         }
         let mut rows = read_log(&node.paths.data);
-        while let Some((at, row)) = log.remove(&rows.len()).filter(|(at, _)| *at <= until.micros())
+        let is_replayed = |count: usize, at: i64| match &goal.stop {
+            Some(stop) => (count as u64) < stop.position - u64::from(!stop.is_inclusive),
+            None => at <= until.micros(),
+        };
+        while let Some((at, row)) =
+            log.remove(&rows.len()).filter(|(at, _)| is_replayed(rows.len(), *at))
         {
             if row == "unreplayable" {
                 return Err(replay_error("the row does not fit".into(), Some(Time(at - 1))));

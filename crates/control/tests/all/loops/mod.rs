@@ -7,6 +7,7 @@ mod backups;
 mod bad_backups;
 mod builds;
 mod capabilities;
+mod changes;
 mod cluster_cache;
 mod clusters;
 mod cold_backups;
@@ -215,6 +216,8 @@ loops! {
     engine_remove: builds::Remove;
     engine_update: builds::Update;
     extract_row: extract::Extract(LEDGER);
+    undo_change: changes::Undo(LEDGER, "delete k");
+    undo_drop: changes::Undo(LEDGER, "drop k");
     extract_missing_rows: extract::MissingRows(LEDGER);
     extension_create: restart_settings::Extend(LEDGERS, true);
     extension_remove: restart_settings::Extend(MEMO, false);

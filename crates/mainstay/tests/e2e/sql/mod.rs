@@ -1,6 +1,7 @@
 //! PostgreSQL, MariaDB and MySQL: daily work, promotions, upgrades and migrations.
 
 mod behaviour;
+mod changes;
 mod client_urls;
 mod daily;
 mod extensions;

@@ -16,15 +16,15 @@ use std::{path::PathBuf, time::Duration};
 const SECOND: i64 = 1_000_000;
 
 /// An installation with the cluster `shop`, whose recovery window is open.
-struct World {
-    m: Mainstay,
-    engine: Engine,
+pub(super) struct World {
+    pub m: Mainstay,
+    pub engine: Engine,
     /// The folder with the engine's `bin`.
     home: PathBuf,
 }
 
 impl World {
-    fn postgres() -> World {
+    pub fn postgres() -> World {
         let versions = std::fs::read_dir("/usr/lib/postgresql").unwrap().flatten();
         let homes = versions.map(|version| version.path());
         let home = homes.filter(|home| home.join("bin/initdb").exists()).max().unwrap();
@@ -33,7 +33,7 @@ impl World {
             .with_cluster(&["--version", &version])
     }
 
-    fn unpacked(engine: Engine, build: &str, flags: &[&str]) -> Option<World> {
+    pub fn unpacked(engine: Engine, build: &str, flags: &[&str]) -> Option<World> {
         let dir = unpacked_dir(build)?;
         let m = Mainstay::start_with(&["--engine-dir", dir.to_str().unwrap()]);
         Some(World { m, engine, home: dir.join("usr") }.with_cluster(flags))
@@ -46,7 +46,7 @@ impl World {
         self
     }
 
-    fn database(&self, cluster: &str, name: Option<&str>) -> Database {
+    pub fn database(&self, cluster: &str, name: Option<&str>) -> Database {
         let mut login = self.m.credentials(cluster);
         login.database = name.map_or(login.database, String::from);
         Database { engine: self.engine, home: self.home.clone(), login }

@@ -1,0 +1,1 @@
+"""A Django shop. Each order queues a job that sends its receipt."""
