@@ -20,6 +20,7 @@ mod binlog;
 mod browse;
 mod capture;
 mod certificate;
+mod changes;
 mod collations;
 mod config;
 mod connect;

@@ -7,7 +7,7 @@ use super::{
 use mainstay_drivers::{Result, files};
 use std::path::{Path, PathBuf};
 
-pub(super) const QUERY_EVENT: u8 = 2;
+pub(crate) const QUERY_EVENT: u8 = 2;
 /// The event types that end a transaction: a commit, an XA prepare, and a compressed transaction.
 const END_EVENTS: [u8; 3] = [16, 38, 40];
 /// The offset of the flags in MariaDB's GTID event.

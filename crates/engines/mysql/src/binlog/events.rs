@@ -10,6 +10,8 @@ use std::path::Path;
 /// The offsets of the fields in the body of a GTID event, which begins with the sequence number.
 const DOMAIN_AT: usize = 8;
 const GTID_FLAGS_AT: usize = 12;
+/// The flag of a GTID event that has the ID of a group commit.
+const IN_GROUP: u8 = 2;
 /// The offsets of the fields in the body of a query event.
 const DATABASE_LENGTH_AT: usize = 8;
 const ERROR_CODE_AT: usize = 9;
@@ -20,7 +22,7 @@ const LIST_ENTRY_BYTES: usize = 16;
 
 const QUERY: u8 = 2;
 /// The type of the event that precedes a table's row events.
-pub(super) const TABLE_MAP: u8 = 19;
+pub(crate) const TABLE_MAP: u8 = 19;
 /// The type of the event that begins a transaction.
 pub(crate) const GTID: u8 = 162;
 /// The type of the event with the last GTID of each server before this file.
@@ -112,9 +114,7 @@ fn add_event(events: &mut Events, event: &Event<'_>) {
     let body = event.body;
     if event.kind == GTID_LIST {
         events.before = parse_gtid_list(body).into_iter().max_by_key(|gtid| gtid.number);
-    } else if event.kind == GTID && body.len() >= GTID_FLAGS_AT && read_u32(&body[DOMAIN_AT..]) == 0
-    {
-        let gtid = Gtid { server: event.server.into(), number: read_u64(body) };
+    } else if let Some(gtid) = parse_gtid(event) {
         events.transactions.push(Transaction {
             offset: event.offset,
             second: event.second.into(),
@@ -137,15 +137,32 @@ fn add_event(events: &mut Events, event: &Event<'_>) {
     }
 }
 
+/// Returns the GTID of an event that begins a transaction of domain 0.
+pub(crate) fn parse_gtid(event: &Event<'_>) -> Option<Gtid> {
+    let domain = read_u32(event.body.get(DOMAIN_AT..GTID_FLAGS_AT)?);
+    let gtid = Gtid { server: event.server.into(), number: read_u64(event.body) };
+    (event.kind == GTID && domain == 0).then_some(gtid)
+}
+
+/// Whether a GTID event begins the start or the rollback of an `ALTER TABLE` that is logged in two
+/// phases. More flags follow the first ones and the ID of a group commit.
+pub(crate) fn is_uncommitted_alter(body: &[u8]) -> bool {
+    const STARTED: u8 = 2;
+    const ROLLED_BACK: u8 = 8;
+    let Some(flags) = body.get(GTID_FLAGS_AT) else { return false };
+    let more = body.get(if flags & IN_GROUP == 0 { 13 } else { 21 });
+    parse_xa(body).is_none() && more.is_some_and(|more| more & (STARTED | ROLLED_BACK) != 0)
+}
+
 /// Returns the statement of a query event. It follows the fixed part, the session's variables, and
 /// the database's name with a NUL.
-pub(super) fn query_text(body: &[u8]) -> Option<&[u8]> {
+pub(crate) fn query_text(body: &[u8]) -> Option<&[u8]> {
     let variables = u16::from_le_bytes(*body.get(VARIABLES_LENGTH_AT..)?.first_chunk()?);
     body.get(VARIABLES_AT + usize::from(variables) + usize::from(body[DATABASE_LENGTH_AT]) + 1..)
 }
 
 /// Returns the name of the database in which the statement of a query event ran.
-pub(super) fn query_database(body: &[u8]) -> Option<&[u8]> {
+pub(crate) fn query_database(body: &[u8]) -> Option<&[u8]> {
     let end = body.len() - query_text(body)?.len() - 1;
     body.get(end - usize::from(body[DATABASE_LENGTH_AT])..end)
 }
@@ -163,7 +180,6 @@ fn drops_several(statement: &[u8]) -> bool {
 /// Parses the XA part of a GTID event. After the number and the domain come flags, perhaps the ID
 /// of a group commit, and the XID: its format, two lengths and its two parts.
 fn parse_xa(body: &[u8]) -> Option<Xa> {
-    const IN_GROUP: u8 = 2;
     const PREPARED: u8 = 64;
     const ENDED: u8 = 128;
     let flags = *body.get(GTID_FLAGS_AT).filter(|flags| **flags & (PREPARED | ENDED) != 0)?;

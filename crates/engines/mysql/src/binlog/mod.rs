@@ -33,6 +33,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
+    changes::ChangeLog,
     engine::{Exposure, Node, NodePlan},
     wal_archive::{ReplayTarget, SpoolEnd, WalArchiveEnd, WalArchiver, WalReceiver, WalSegment},
 };
@@ -123,6 +124,10 @@ impl WalArchiver for MariaDb {
 
     async fn finish_replay(&self, node: &Node, goal: &ReplayTarget) -> Result<Check> {
         failure::explain(replay::run(node, goal).await, failure::last_good_moment(node)).await
+    }
+
+    fn changes(&self) -> Option<&dyn ChangeLog> {
+        Some(self)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Replays MariaDB's archived binary logs after a restored backup on the isolated server, up to the
-//! target time in whole seconds. The replay for MySQL, `mysql::point_in_time`, shares some helpers.
+//! target time in whole seconds, or exactly up to one transaction. The replay for MySQL,
+//! `mysql::point_in_time`, shares some helpers.
 
 use super::{
     events::{self, Events, Transaction, Xa},
@@ -18,6 +19,7 @@ use crate::{
 };
 use mainstay_drivers::{
     Result,
+    changes::ReplayStop,
     engine::Node,
     files,
     runtime::{ToolCommand, ToolStreams},
@@ -105,8 +107,8 @@ pub(super) async fn run(node: &Node, goal: &ReplayTarget) -> Result<Check> {
     let base = backup_gtid(node, &mut session).await?;
     let staging = staging_dir(node);
     let log_dir = staging.clone();
-    let until = goal.until;
-    let plan = tokio::task::spawn_blocking(move || plan_replay(&log_dir, base, until))
+    let target = goal.clone();
+    let plan = tokio::task::spawn_blocking(move || plan_replay(&log_dir, base, &target))
         .await
         .map_err(Error::internal)??;
     // Sequence numbers continue from the backup's. `max_allowed_packet` gets its maximum, 1 GiB,
@@ -136,9 +138,8 @@ pub(super) async fn run(node: &Node, goal: &ReplayTarget) -> Result<Check> {
         let mut check =
             success_check(&mut session, goal, plan.last_time.map(|written| (last.text, written)))
                 .await?;
-        check
-            .detail
-            .extend(plan.last_time.and_then(|second| overshoot_warning(second, goal.until)));
+        let last_second = plan.last_time.filter(|_| goal.stop.is_none());
+        check.detail.extend(last_second.and_then(|second| overshoot_warning(second, goal.until)));
         return Ok(check);
     }
     let reached = reached.map_or("none".into(), |p| p.text);
@@ -159,8 +160,8 @@ pub(super) async fn apply_all(
 ) -> Result<()> {
     let dir = dir.to_owned();
     // The log's timestamps have 32 bits.
-    let until = Time(0).plus_seconds(1 << 32);
-    let plan = tokio::task::spawn_blocking(move || plan_replay(&dir, base, until))
+    let end = ReplayTarget { until: Time(0).plus_seconds(1 << 32), is_end: true, stop: None };
+    let plan = tokio::task::spawn_blocking(move || plan_replay(&dir, base, &end))
         .await
         .map_err(Error::internal)??;
     apply_steps(node, session, &plan.steps).await
@@ -208,6 +209,11 @@ pub(crate) async fn success_check(
     goal: &ReplayTarget,
     last: Option<(String, Time)>,
 ) -> Result<Check> {
+    let goal = match &goal.stop {
+        Some(stop) if stop.is_inclusive => format!("the end of transaction {}", stop.transaction),
+        Some(stop) => format!("the moment before transaction {}", stop.transaction),
+        None => goal.to_string(),
+    };
     let mut detail = match last {
         Some((last, written)) => {
             format!("replayed to {goal}: the last transaction is {last}, from {written}")
@@ -233,20 +239,25 @@ async fn backup_gtid(node: &Node, session: &mut Session) -> Result<Gtid> {
 }
 
 /// Plans the replay. The log has whole seconds, so the last second that begins before `until` is
-/// replayed in full, and nothing later.
+/// replayed in full, and nothing later. With a `stop`, the times do not matter.
 ///
 /// A log is replayed up to where the next one begins. A crash may leave a partial transaction at
 /// its end, and after a promotion the new primary's log overlaps the end of the old one's.
-fn plan_replay(staging: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPlan> {
-    // This is `until` rounded up to a whole second.
-    let end_second = until.plus_seconds(1).micros().saturating_sub(1).div_euclid(1_000_000);
+fn plan_replay(staging: &Path, base: Gtid, goal: &ReplayTarget) -> Result<BinlogReplayPlan> {
+    let stop = goal.stop.as_ref().map(|stop| parse_stop(stop, base)).transpose()?;
+    let end_second = match stop {
+        Some(_) => i64::MAX,
+        // This is `until` rounded up to a whole second.
+        None => goal.until.plus_seconds(1).micros().saturating_sub(1).div_euclid(1_000_000),
+    };
     let logs = list_logs(staging)?;
     if logs.is_empty() {
         return Err(missing_log_error(&base.position().text));
     }
     // The number of the first transaction that was committed after `until`. It is kept from one
     // log to the next, as a promoted replica's log repeats transactions without their commit times.
-    let mut first_too_late = u64::MAX;
+    let mut first_too_late = stop.map_or(u64::MAX, |(_, first_left_out)| first_left_out);
+    let mut has_stop = false;
     let mut plan = BinlogReplayPlan { steps: vec![], last: base, last_time: None };
     let mut xids_without_rows = BTreeSet::new();
     let mut logs = logs.into_iter().map(read_log_events).peekable();
@@ -257,6 +268,8 @@ fn plan_replay(staging: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPl
         if events.contradicts(base) {
             return Err(diverged_backup_error(&base.position().text));
         }
+        has_stop |=
+            stop.is_some_and(|(gtid, _)| events.transactions.iter().any(|t| t.gtid == gtid));
         // The number of the last transaction before the next log. Later ones are taken from that
         // log.
         let next_start = logs
@@ -287,7 +300,29 @@ fn plan_replay(staging: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPl
             break;
         }
     }
-    Ok(plan)
+    match &goal.stop {
+        Some(stop) if !has_stop => Err(missing_stop_error(stop)),
+        _ => Ok(plan),
+    }
+}
+
+/// Returns the transaction of a stop, and the number of the first one that is not replayed.
+fn parse_stop(stop: &ReplayStop, base: Gtid) -> Result<(Gtid, u64)> {
+    let gtid = gtid::parse(&stop.transaction).pop().ok_or_else(|| missing_stop_error(stop))?;
+    if gtid.number <= base.number {
+        return Err(passed_stop_error(stop));
+    }
+    Ok((gtid, gtid.number.saturating_add(stop.is_inclusive.into())))
+}
+
+pub(crate) fn missing_stop_error(stop: &ReplayStop) -> Error {
+    let message = format!("the archived binary log has no transaction {}", stop.transaction);
+    Error::integrity(message).with_code(ErrorCode::LogMissing)
+}
+
+pub(crate) fn passed_stop_error(stop: &ReplayStop) -> Error {
+    let message = format!("the backup was taken after transaction {}", stop.transaction);
+    Error::conflict(ErrorCode::LogDoesNotFollow, message).with_hint("choose an earlier backup")
 }
 
 /// Returns the steps that replay the first `errors.len()` of a log's `transactions`. A transaction
@@ -454,6 +489,10 @@ mod tests {
         Time::from_micros(micros)
     }
 
+    fn to(until: Time) -> ReplayTarget {
+        ReplayTarget { until, is_end: false, stop: None }
+    }
+
     /// Writes three logs. Each transaction is written in the second of its number.
     fn logs() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
@@ -472,7 +511,7 @@ mod tests {
     fn each_transaction_is_replayed_once_and_none_of_a_later_second() {
         let dir = logs();
         let planned = |until: Time| {
-            let plan = plan_replay(dir.path(), gtid(7, 3), until).unwrap();
+            let plan = plan_replay(dir.path(), gtid(7, 3), &to(until)).unwrap();
             (plan.steps.iter().map(|s| s.to.is_some()).collect::<Vec<_>>(), plan.last)
         };
         assert_eq!(
@@ -490,6 +529,26 @@ mod tests {
     }
 
     #[test]
+    fn a_replay_stops_at_a_transaction_whatever_the_time() {
+        let dir = logs();
+        let last = |transaction: &str, is_inclusive| {
+            let stop = ReplayStop { position: 0, transaction: transaction.into(), is_inclusive };
+            let goal = ReplayTarget { stop: Some(stop), ..to(at(0)) };
+            plan_replay(dir.path(), gtid(7, 3), &goal).map(|plan| plan.last.number)
+        };
+        for (transaction, number) in [("0-7-4", 4), ("0-7-5", 5), ("0-9-7", 7), ("0-9-9", 9)] {
+            assert_eq!(last(transaction, false).unwrap(), number - 1);
+            assert_eq!(last(transaction, true).unwrap(), number);
+        }
+        for is_inclusive in [false, true] {
+            for absent in ["0-9-10", "0-7-7", ""] {
+                assert_eq!(last(absent, is_inclusive).unwrap_err().code, "log_missing");
+            }
+            assert_eq!(last("0-7-3", is_inclusive).unwrap_err().code, "log_does_not_follow");
+        }
+    }
+
+    #[test]
     fn a_target_within_the_last_second_is_told() {
         assert!(overshoot_warning(at(7_000_000), at(7_100_000)).is_some());
         assert_eq!(overshoot_warning(at(7_000_000), at(8_000_000)), None);
@@ -498,7 +557,7 @@ mod tests {
     #[test]
     fn a_log_that_does_not_follow_is_an_error() {
         let dir = logs();
-        let code = |base| plan_replay(dir.path(), base, at(60_000_000)).unwrap_err().code;
+        let code = |base| plan_replay(dir.path(), base, &to(at(60_000_000))).unwrap_err().code;
         assert_eq!(code(gtid(8, 4)), "log_does_not_follow");
         assert_eq!(code(gtid(7, 1)), "log_missing");
         std::fs::remove_file(dir.path().join("binlog.00000002")).unwrap();

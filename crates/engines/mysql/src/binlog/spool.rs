@@ -28,7 +28,7 @@ pub(super) const MAX_BYTES_PER_CALL: u64 = 1 << 30;
 
 /// A copy of a binary log in the spool, as `list.json` stores it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct SpooledLog {
+pub(crate) struct SpooledLog {
     number: u32,
     /// The node that the log comes from.
     node: NodeId,
@@ -47,8 +47,13 @@ impl SpooledLog {
         log_name(self.number)
     }
 
+    /// Names the original, of which every copy has the same offsets.
+    pub fn source(&self) -> String {
+        format!("{}/{}", self.node, self.file)
+    }
+
     /// Returns the number of transactions up to the log's end.
-    fn end_count(&self) -> u64 {
+    pub fn end_count(&self) -> u64 {
         // The position holds this count times a fixed factor, so the division is exact.
         self.last.bytes / TRANSACTION_BYTES
     }
@@ -113,7 +118,7 @@ pub(super) enum SpoolProgress {
 }
 
 /// Returns the logs that are still in the spool, oldest first.
-pub(super) fn list(spool: &Path) -> Result<Vec<SpooledLog>> {
+pub(crate) fn list(spool: &Path) -> Result<Vec<SpooledLog>> {
     Ok(read_list(spool, LIST_FILE)?
         .into_iter()
         .filter(|log| files::is_file(spool.join(log.name())))

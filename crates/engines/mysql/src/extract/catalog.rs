@@ -67,7 +67,7 @@ pub(crate) async fn read_tables(
 }
 
 /// Returns the condition that selects a database, or `only` one table of it.
-pub(super) fn scope_condition(
+pub(crate) fn scope_condition(
     schema_column: &str,
     database: &str,
     table_column: &str,

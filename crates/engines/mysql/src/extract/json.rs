@@ -9,7 +9,7 @@ const DOUBLE_DIGITS: usize = 15;
 
 /// Returns an SQL expression that builds the value which the server printed as `text`. `None` if
 /// the text itself is exact.
-pub(super) fn exact_expression(text: &str) -> Option<String> {
+pub(crate) fn exact_expression(text: &str) -> Option<String> {
     let is_number = |token: &str| token.starts_with(|c: char| c == '-' || c.is_ascii_digit());
     if !tokens(text).any(|token| is_number(token) && exact_literal(token).is_some()) {
         return None;

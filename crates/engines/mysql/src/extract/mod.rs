@@ -17,8 +17,8 @@ pub(super) mod definition;
 mod driver;
 mod final_names;
 mod foreign_keys;
-mod json;
-mod missing_rows;
+pub(super) mod json;
+pub(super) mod missing_rows;
 mod objects;
 pub(super) mod rows;
 pub(super) mod sequences;
@@ -70,7 +70,7 @@ pub(super) async fn prepare_reading(session: &mut Session) -> Result<()> {
 }
 
 /// Opens an administrator session in the isolated instance of the backup.
-async fn backup_session(source: &Node) -> Result<Session> {
+pub(super) async fn backup_session(source: &Node) -> Result<Session> {
     let mut session = admin_session(source).await?.with_long_timeout();
     prepare_reading(&mut session).await?;
     Ok(session)
@@ -82,7 +82,7 @@ fn requested_database<'a>(node: &'a Node, spec: &'a ExtractSpec) -> &'a str {
 }
 
 /// Returns the quoted name of a table with its database.
-fn qualified_name(database: &str, table: &str) -> String {
+pub(super) fn qualified_name(database: &str, table: &str) -> String {
     format!("{}.{}", ident(database), ident(table))
 }
 
@@ -102,7 +102,7 @@ async fn list_tables(session: &mut Session, only_database: Option<&str>) -> Resu
         .collect())
 }
 
-fn new_table(schema: &str, name: &str) -> Table<()> {
+pub(super) fn new_table(schema: &str, name: &str) -> Table<()> {
     Table { id: (), schema: schema.into(), name: name.into(), quoted: (ident(schema), ident(name)) }
 }
 

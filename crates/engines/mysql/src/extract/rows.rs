@@ -154,7 +154,7 @@ pub(crate) async fn read_columns(
 
 /// Returns the query for these columns. It selects an empty string first, because sqlx mistakes a
 /// first value of more than 16 MB for the end of the rows.
-pub(super) fn select_query(columns: impl Iterator<Item = String>, table: &str) -> String {
+pub(crate) fn select_query(columns: impl Iterator<Item = String>, table: &str) -> String {
     format!(
         "SELECT ''{} FROM {table}",
         columns.map(|column| format!(", {column}")).collect::<String>()
@@ -162,11 +162,11 @@ pub(super) fn select_query(columns: impl Iterator<Item = String>, table: &str) -
 }
 
 /// Returns a column's value from a row of [`select_query`]. The first column has the index 0.
-pub(super) fn column_value(row: &MySqlRow, index: usize) -> Option<&[u8]> {
+pub(crate) fn column_value(row: &MySqlRow, index: usize) -> Option<&[u8]> {
     row.try_get_unchecked::<Option<&[u8]>, _>(index + 1).ok().flatten()
 }
 
-pub(super) fn backup_read_error(e: sqlx::Error) -> Error {
+pub(crate) fn backup_read_error(e: sqlx::Error) -> Error {
     Error::failed(
         ErrorCode::BackupUnreadable,
         format!("the table could not be read in the backup: {}", error_message(&e)),

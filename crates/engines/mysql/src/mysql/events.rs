@@ -17,11 +17,11 @@ const ORIGINAL_TIME_AT: usize = 49;
 pub(super) const PREVIOUS_GTIDS: u8 = 35;
 /// The type of the event that begins a transaction. A tagged GTID, which only administrators can
 /// assign, has another type.
-pub(super) const GTID: u8 = 33;
+pub(crate) const GTID: u8 = 33;
 /// This bit of the immediate commit time says that the original commit time follows.
 const HAS_ORIGINAL_TIME: u64 = 1 << 55;
 
-pub(super) struct Transaction {
+pub(crate) struct Transaction {
     /// The offset in the file.
     pub offset: u64,
     /// The commit time on the server where the transaction originated.
@@ -77,7 +77,7 @@ fn read_error(log: &Path) -> impl Fn(io::Error) -> Error {
 
 /// Parses a GTID event: flags, the server's UUID, the number, two logical timestamps, and the
 /// commit time as 7 bytes of microseconds.
-fn parse_transaction(event: &Event<'_>) -> Option<Transaction> {
+pub(crate) fn parse_transaction(event: &Event<'_>) -> Option<Transaction> {
     let time = |offset: usize| {
         let mut bytes = [0; 8];
         bytes[..7].copy_from_slice(event.body.get(offset..offset + 7)?);

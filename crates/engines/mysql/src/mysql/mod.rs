@@ -19,7 +19,7 @@ mod create_select;
 pub(super) mod discover;
 mod disk_state;
 mod engine;
-mod events;
+pub(super) mod events;
 pub(super) mod failover;
 mod group;
 mod group_config;

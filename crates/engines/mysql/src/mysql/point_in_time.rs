@@ -22,7 +22,8 @@ use crate::{
     binlog::{
         self, ServerLogs, failure,
         replay::{
-            ACTION, diverged_backup_error, list_logs, missing_log_error, staging_dir, success_check,
+            ACTION, diverged_backup_error, list_logs, missing_log_error, missing_stop_error,
+            passed_stop_error, staging_dir, success_check,
         },
         spool::{LogReader, SourceLog, TransactionSpan},
         walk::FIRST_EVENT_OFFSET,
@@ -33,6 +34,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
+    changes::ChangeLog,
     engine::Node,
     files,
     wal_archive::{ReplayTarget, SpoolEnd, WalArchiveEnd, WalArchiver, WalReceiver, WalSegment},
@@ -128,6 +130,10 @@ impl WalArchiver for MySql {
 
     async fn finish_replay(&self, node: &Node, goal: &ReplayTarget) -> Result<Check> {
         failure::explain(replay(node, goal).await, last_good_moment(node)).await
+    }
+
+    fn changes(&self) -> Option<&dyn ChangeLog> {
+        MariaDb.changes()
     }
 }
 
@@ -251,11 +257,14 @@ async fn replay(node: &Node, goal: &ReplayTarget) -> Result<Check> {
     let dir = staging_dir(node);
     let logs = list_logs(&dir)?;
     let is_empty = logs.is_empty();
-    let until = goal.until;
-    let plan = tokio::task::spawn_blocking(move || plan_replay(logs, until))
+    let executed = compact(&session.scalar(ACTION, "SELECT @@GLOBAL.gtid_executed").await?);
+    if let Some(stop) = goal.stop.as_ref().filter(|stop| contains(&executed, &stop.transaction)) {
+        return Err(passed_stop_error(stop));
+    }
+    let target = goal.clone();
+    let plan = tokio::task::spawn_blocking(move || plan_replay(logs, &target))
         .await
         .map_err(Error::internal)??;
-    let executed = compact(&session.scalar(ACTION, "SELECT @@GLOBAL.gtid_executed").await?);
     // The archive has a gap if a transaction that precedes one of its logs is neither in the backup
     // nor replayed.
     if is_empty
@@ -300,21 +309,22 @@ async fn last_good_moment(node: &Node) -> Result<Option<Time>> {
     let executed = compact(&session.scalar(ACTION, "SELECT @@GLOBAL.gtid_executed").await?);
     failure::find_in_logs(node, move |log, size| {
         let transactions = events::read(log, FIRST_EVENT_OFFSET, size)?.transactions;
-        let failed = transactions.iter().find(|transaction| !contains(&executed, transaction));
+        let failed =
+            transactions.iter().find(|transaction| !contains(&executed, &transaction.gtid()));
         Ok(failed.map(|transaction| Time(transaction.committed.micros() - 1)))
     })
     .await
 }
 
-/// Whether a GTID set, such as `uuid:1-5:7,other:1`, has the transaction.
-fn contains(set: &str, transaction: &Transaction) -> bool {
-    let gtid = transaction.gtid();
+/// Whether a GTID set, such as `uuid:1-5:7,other:1`, has the GTID.
+fn contains(set: &str, gtid: &str) -> bool {
     let server = gtid.split_inclusive(':').next().unwrap_or_default();
+    let Ok(number) = gtid[server.len()..].parse::<u64>() else { return false };
     let intervals = set.split(',').filter_map(|part| part.strip_prefix(server));
     intervals.flat_map(|intervals| intervals.split(':')).any(|interval| {
         let (first, last) = interval.split_once('-').unwrap_or((interval, interval));
-        first.parse().is_ok_and(|first: u64| first <= transaction.number)
-            && last.parse().is_ok_and(|last: u64| last >= transaction.number)
+        first.parse().is_ok_and(|first: u64| first <= number)
+            && last.parse().is_ok_and(|last: u64| last >= number)
     })
 }
 
@@ -324,28 +334,39 @@ fn union(sets: &[&str]) -> String {
     literal(&non_empty.join(","))
 }
 
-/// Selects the logs and transactions up to the first one that was committed after `until`.
-fn plan_replay(logs: Vec<PathBuf>, until: Time) -> Result<GtidReplayPlan> {
+/// Selects the logs and transactions up to the first one that was committed after `until`, or up
+/// to the `stop`.
+fn plan_replay(logs: Vec<PathBuf>, goal: &ReplayTarget) -> Result<GtidReplayPlan> {
+    let mut is_reached = false;
     let mut plan = GtidReplayPlan::default();
     let mut before = vec![];
     let mut ranges = GtidIntervals::default();
     for log in logs {
         let events = events::read(&log, FIRST_EVENT_OFFSET, files::metadata(&log)?.len())?;
         before.extend(events.before.filter(|set| !set.is_empty()));
-        let later =
-            events.transactions.iter().position(|transaction| transaction.committed > until);
+        let mut transactions = events.transactions.iter();
+        let later = match &goal.stop {
+            Some(stop) => transactions
+                .position(|transaction| transaction.gtid() == stop.transaction)
+                .map(|index| index + usize::from(stop.is_inclusive)),
+            None => transactions.position(|transaction| transaction.committed > goal.until),
+        };
         let replayed = &events.transactions[..later.unwrap_or(events.transactions.len())];
         if let Some(last) = replayed.last() {
             for transaction in replayed {
                 ranges.add(transaction);
             }
             plan.last = Some((last.gtid(), last.committed));
-            plan.stop = later.map(|index| events.transactions[index].offset);
+            plan.stop = later.and_then(|index| Some(events.transactions.get(index)?.offset));
             plan.logs.push(log);
         }
-        if later.is_some() {
+        is_reached = later.is_some();
+        if is_reached {
             break;
         }
+    }
+    if let Some(stop) = goal.stop.as_ref().filter(|_| !is_reached) {
+        return Err(missing_stop_error(stop));
     }
     plan.before = before.join(",");
     plan.replayed = ranges.to_gtid_set();
@@ -381,6 +402,7 @@ impl GtidIntervals {
 #[allow(clippy::disallowed_methods, reason = "tests own their files")]
 mod tests {
     use super::{super::events::written::log, *};
+    use mainstay_drivers::changes::ReplayStop;
 
     const A: &str = "01010101-0101-0101-0101-010101010101";
     const B: &str = "02020202-0202-0202-0202-020202020202";
@@ -403,7 +425,8 @@ mod tests {
     fn a_replay_ends_with_the_last_transaction_before_the_moment() {
         let dir = archive();
         let planned = |micros: i64| {
-            plan_replay(list_logs(dir.path()).unwrap(), Time::from_micros(micros)).unwrap()
+            let goal = ReplayTarget { until: Time(micros), is_end: false, stop: None };
+            plan_replay(list_logs(dir.path()).unwrap(), &goal).unwrap()
         };
         let all = planned(60_000_000);
         assert_eq!(
@@ -421,6 +444,22 @@ mod tests {
         );
         assert_eq!(planned(4_999_999).replayed, format!("{A}:3-4"));
         assert_eq!(planned(2_000_000).last, None);
+    }
+
+    #[test]
+    fn a_replay_stops_at_a_transaction_whatever_the_time() {
+        let dir = archive();
+        let planned = |transaction: String, is_inclusive| {
+            let stop = Some(ReplayStop { position: 0, transaction, is_inclusive });
+            let goal = ReplayTarget { until: Time(0), is_end: false, stop };
+            let plan = plan_replay(list_logs(dir.path()).unwrap(), &goal)?;
+            Ok::<_, Error>((plan.replayed, plan.stop.is_some()))
+        };
+        assert_eq!(planned(format!("{A}:6"), false).unwrap(), (format!("{A}:3-5"), true));
+        assert_eq!(planned(format!("{A}:6"), true).unwrap(), (format!("{A}:3-6"), false));
+        assert_eq!(planned(format!("{B}:7"), false).unwrap(), (format!("{A}:3-6"), false));
+        assert_eq!(planned(format!("{B}:7"), true).unwrap(), (format!("{A}:3-6,{B}:7-7"), true));
+        assert_eq!(planned(format!("{A}:7"), false).unwrap_err().code, "log_missing");
     }
 
     #[test]

@@ -11,8 +11,8 @@ mod constraints;
 mod driver;
 mod parents;
 mod staged;
-mod table;
-mod triggers;
+pub(crate) mod table;
+pub(crate) mod triggers;
 
 use crate::connect::{LOCK_WAIT_TIMEOUT, Session, server_error, sql_error};
 use mainstay_drivers::Result;

@@ -2,7 +2,6 @@
 
 use super::{
     super::qualified_name,
-    ACTION,
     triggers::{self, Trigger},
 };
 use crate::connect::{Session, literal};
@@ -12,7 +11,8 @@ use mainstay_engine_support::tables::{
     missing_rows::{no_key, unsuitable_table},
 };
 
-const PRIMARY: &str = "PRIMARY";
+const ACTION: &str = "reading the definition of a table";
+pub(crate) const PRIMARY: &str = "PRIMARY";
 
 /// Selects the columns of the unique keys for `read_keys`, the primary key first. The third value
 /// is `Key::is_partial`. The column that ends a row's lifetime is left out: the server appends it
@@ -25,17 +25,20 @@ const UNIQUE_KEYS: &str = "
     )
     ORDER BY INDEX_NAME <> 'PRIMARY', INDEX_NAME, SEQ_IN_INDEX";
 
-#[derive(Clone)]
-pub(super) struct Column {
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct Column {
     pub name: String,
     /// The `COLUMN_TYPE`, such as `varchar(20)`.
     pub kind: String,
     /// Both are empty unless the column has text.
-    charset: String,
-    collation: String,
+    pub charset: String,
+    pub collation: String,
     pub is_generated: bool,
     /// Whether an insert must give it a value.
     pub is_required: bool,
+    pub defaults_to_null: bool,
+    /// Whether it has `ON UPDATE CURRENT_TIMESTAMP`.
+    pub is_auto_updated: bool,
 }
 
 impl Column {
@@ -69,8 +72,8 @@ impl Column {
 }
 
 /// A unique key, or a foreign key with the table and the columns that it refers to.
-#[derive(Clone, Default)]
-pub(super) struct Key {
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct Key {
     pub name: String,
     pub columns: Vec<String>,
     pub parent: (String, String),
@@ -92,7 +95,7 @@ pub(super) struct LiveTable {
 
 /// Returns the rows of a query about one table, with NULL as an empty string. `{scope}` in the query
 /// stands for the condition that selects the table.
-async fn read_rows<const N: usize>(
+pub(crate) async fn read_rows<const N: usize>(
     session: &mut Session,
     table: &Table<()>,
     query: &str,
@@ -109,24 +112,29 @@ async fn read_rows<const N: usize>(
     Ok(rows.into_iter().filter_map(texts).collect())
 }
 
-pub(super) async fn read_columns(session: &mut Session, table: &Table<()>) -> Result<Vec<Column>> {
+pub(crate) async fn read_columns(session: &mut Session, table: &Table<()>) -> Result<Vec<Column>> {
     const COLUMNS: &str = "
         SELECT
             COLUMN_NAME, COLUMN_TYPE, CHARACTER_SET_NAME, COLLATION_NAME,
             COALESCE(GENERATION_EXPRESSION, '') <> '',
-            IS_NULLABLE = 'NO' AND COLUMN_DEFAULT IS NULL AND EXTRA NOT LIKE '%auto_increment%' AND DATA_TYPE <> 'enum'
+            IS_NULLABLE = 'NO' AND COLUMN_DEFAULT IS NULL AND EXTRA NOT LIKE '%auto_increment%' AND DATA_TYPE <> 'enum',
+            IS_NULLABLE = 'YES' AND (COLUMN_DEFAULT IS NULL /*M! OR COLUMN_DEFAULT = 'NULL' */),
+            LOWER(EXTRA) LIKE '%on update%'
         FROM information_schema.COLUMNS
         WHERE {scope}
         ORDER BY ORDINAL_POSITION";
-    let column = |[name, kind, charset, collation, generated, required]: [String; 6]| Column {
+    let column = |[name, kind, charset, collation, generated, required, null, updated]: [String;
+                      8]| Column {
         name,
         kind,
         charset,
         collation,
         is_generated: generated == "1",
         is_required: required == "1",
+        defaults_to_null: null == "1",
+        is_auto_updated: updated == "1",
     };
-    Ok(read_rows::<6>(session, table, COLUMNS).await?.into_iter().map(column).collect())
+    Ok(read_rows::<8>(session, table, COLUMNS).await?.into_iter().map(column).collect())
 }
 
 /// Reads keys from a query with one row for each of their columns.
@@ -145,6 +153,11 @@ async fn read_keys(session: &mut Session, table: &Table<()>, query: &str) -> Res
         }
     }
     Ok(keys)
+}
+
+/// Reads the key by which rows are compared: the primary key, or else a unique key without NULL.
+pub(crate) async fn read_row_key(session: &mut Session, table: &Table<()>) -> Result<Option<Key>> {
+    Ok(read_keys(session, table, UNIQUE_KEYS).await?.into_iter().find(|key| !key.is_partial))
 }
 
 /// Reads the groups of columns that tell a row from a later one with the same key: each unique key,
@@ -197,7 +210,7 @@ impl LiveTable {
             key: key.clone(),
             unique_keys,
             foreign_keys: read_keys(session, table, FOREIGN_KEYS).await?,
-            triggers: triggers::read(session, table).await?,
+            triggers: triggers::read(session, table, "INSERT").await?,
         })
     }
 

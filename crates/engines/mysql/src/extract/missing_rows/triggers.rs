@@ -4,7 +4,6 @@
 //! as a rollback would leave its rows in tables without transactions. What its text does not show,
 //! such as the writes of a function, is found by the session's counters.
 
-use super::ACTION;
 use crate::{
     analysis::statement::tokens,
     config::first_two_values,
@@ -15,11 +14,12 @@ use mainstay_drivers::Result;
 use mainstay_engine_support::{analysis::tokens::is_any, tables::Table};
 use mainstay_model::{Error, error::sanitize};
 
+const ACTION: &str = "checking the triggers";
 /// The user variable that is set while rows are restored, so that a trigger can skip its work.
-pub(super) const RESTORE_VARIABLE: &str = "mainstay_restore";
+pub(crate) const RESTORE_VARIABLE: &str = "mainstay_restore";
 
-/// A trigger that an insert fires.
-pub(super) struct Trigger {
+#[derive(PartialEq)]
+pub(crate) struct Trigger {
     name: String,
     body: String,
 }
@@ -44,10 +44,16 @@ impl Trigger {
     }
 }
 
-pub(super) async fn read(session: &mut Session, table: &Table<()>) -> Result<Vec<Trigger>> {
+/// Reads the triggers that an `event` fires: `INSERT`, `UPDATE` or `DELETE`.
+pub(crate) async fn read(
+    session: &mut Session,
+    table: &Table<()>,
+    event: &str,
+) -> Result<Vec<Trigger>> {
     let query = format!(
         "SELECT TRIGGER_NAME, ACTION_STATEMENT FROM information_schema.TRIGGERS
-         WHERE EVENT_OBJECT_SCHEMA = {} AND EVENT_OBJECT_TABLE = {} AND EVENT_MANIPULATION LIKE '%INSERT%'",
+         WHERE EVENT_OBJECT_SCHEMA = {} AND EVENT_OBJECT_TABLE = {} AND EVENT_MANIPULATION LIKE '%{event}%'
+         ORDER BY TRIGGER_NAME",
         literal(&table.schema),
         literal(&table.name)
     );
@@ -61,7 +67,7 @@ pub(super) fn names(triggers: &[Trigger]) -> String {
 }
 
 /// Says how to keep these triggers from acting on restored rows.
-pub(super) fn advice(triggers: &[Trigger]) -> String {
+pub(crate) fn advice(triggers: &[Trigger]) -> String {
     format!(
         "enclose its body in IF @{RESTORE_VARIABLE} IS NULL THEN … END IF, or drop it until the rows are back ({})",
         names(triggers)
