@@ -150,6 +150,10 @@ async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedReshard
                 warnings.len()
             });
     }
+    if cluster.pitr.is_some() {
+        let warning = "point-in-time recovery is turned off, as it is not available with shards";
+        warnings.push(Message::from(warning.to_string()));
+    }
     let large_keys = large_key_warnings(app, &topology, &moves).await?;
     warnings.extend(placed.warnings.into_iter().chain(large_keys).map(Message::from));
     let lower_sizes =

@@ -129,7 +129,8 @@ pub fn backups_only_local(facts: &ClusterFacts) -> Option<Gap> {
 
 pub fn no_pitr(facts: &ClusterFacts) -> Option<Gap> {
     let cluster = facts.cluster;
-    let can_have_pitr = facts.engine_has_pitr && !cluster.is_multi_primary();
+    let can_have_pitr =
+        facts.engine_has_pitr && !cluster.is_multi_primary() && !cluster.is_sharded();
     if cluster.pitr.is_some() || !can_have_pitr || !needs_backups(facts) || !is_running(facts) {
         return None;
     }

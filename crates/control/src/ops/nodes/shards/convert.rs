@@ -33,6 +33,7 @@ use mainstay_model::{
     node::Node,
     output,
     shard::{HashSlots, Shard},
+    wal::PitrConfig,
 };
 use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{CheckConversion, EnsureAccounts, PrepareConversion, StopNode};
@@ -59,6 +60,8 @@ pub struct UnshardedState {
     mode: ClusterMode,
     read_only: Option<SocketAddress>,
     nodes: Vec<Node>,
+    #[serde(default)]
+    pitr: Option<PitrConfig>,
 }
 
 const FORWARD: &str = "past the point of no return; restore the backup to a new cluster to go back";
@@ -169,6 +172,7 @@ impl Operation for ConvertToShards {
                     mode: std::mem::replace(&mut cluster.mode, ClusterMode::Sharded),
                     read_only: cluster.read_only.take(),
                     nodes,
+                    pitr: cluster.pitr.take(),
                 });
                 store::clusters::update(tx, &cluster).await
             }
@@ -206,7 +210,7 @@ impl Operation for ConvertToShards {
     ) -> Result<()> {
         // The undo of `mark` only clears the phase. That of `record` restores the nodes and the
         // mode.
-        let UnshardedState { mode, read_only, nodes } = match (step, state.before.clone()) {
+        let UnshardedState { mode, read_only, nodes, pitr } = match (step, state.before.clone()) {
             (UndoDb::Record, Some(before)) => before,
             (UndoDb::Record, None) | (UndoDb::Mark, _) => {
                 return node_steps::set_phase(tx, &state.reshard.cluster, None).await;
@@ -218,6 +222,7 @@ impl Operation for ConvertToShards {
         let mut cluster = store::clusters::get(tx, &state.reshard.cluster).await?;
         cluster.mode = mode;
         cluster.read_only = read_only;
+        cluster.pitr = pitr;
         (cluster.setup.shards, cluster.setup.node_endpoints, cluster.setup.converted_at) =
             Default::default();
         store::clusters::update(tx, &cluster).await
