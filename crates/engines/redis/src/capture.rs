@@ -6,6 +6,7 @@
 //! backup, and are exact only if nothing was written in between.
 
 use crate::{
+    archive::backup_position::{Location, Locator},
     cluster::{self, table::Table},
     connect::{Access, Session, admin_session},
     flavour::{Flavour, VALKEY},
@@ -27,7 +28,7 @@ use mainstay_model::{
     Error, ErrorCode, Secret, Time, backup::BackupMetadata, node::WalPosition, shard::HashSlots,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tokio::runtime::Handle;
+use tokio::{runtime::Handle, sync::oneshot, task::JoinHandle};
 
 /// How long another child process of the server may make no progress.
 const FORK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -41,6 +42,9 @@ pub(super) async fn capture(
     progress: &Progress,
 ) -> Result<Box<dyn SnapshotSource>> {
     let mut session = admin_session(node).await?;
+    let is_archived = node.plan.archives_wal && node.plan.shard.is_none();
+    let locator = if is_archived { Some(Locator::prepare(node, &mut session).await) } else { None };
+    let (fork, location) = locator.map(locate_after_fork).unzip();
     let info_before = session.info().await?;
     let keep_alive_interval = replication_timeout(&mut session).await? / 3;
     if !info_before.is("loading", "0") {
@@ -83,7 +87,19 @@ pub(super) async fn capture(
         keep_alive_interval,
         is_opened: false,
         verified_header,
+        fork,
+        location,
     }))
+}
+
+/// Starts the task that finds the backup's place in the WAL archive when it gets the snapshot's
+/// position. It runs while the snapshot is read.
+fn locate_after_fork(
+    locator: Result<Locator>,
+) -> (oneshot::Sender<WalPosition>, JoinHandle<Result<Location>>) {
+    let (sender, fork) = oneshot::channel();
+    let locating = async { locator?.locate(fork.await.map_err(Error::internal)?).await };
+    (sender, tokio::spawn(locating))
 }
 
 /// Returns the slots and the config epoch of a shard's primary. Fails while slots are migrating.
@@ -151,6 +167,19 @@ struct Snapshot {
     is_opened: bool,
     /// Receives the snapshot's header when the stream was read to its end and found intact.
     verified_header: VerifiedHeader,
+    /// The two ends of [`locate_after_fork`], if the cluster has a WAL archive.
+    fork: Option<oneshot::Sender<WalPosition>>,
+    location: Option<JoinHandle<Result<Location>>>,
+}
+
+impl Snapshot {
+    /// A backup without a place in the archive is still good, but begins no recovery window.
+    fn wait_for_location(&mut self) -> Option<Location> {
+        let located = self.handle.block_on(self.location.take()?).map_err(Error::internal);
+        let name = &self.admin.name;
+        let warn = |e: &Error| tracing::warn!("the backup of {name} is no base backup: {e}");
+        located.and_then(|location| location).inspect_err(warn).ok()
+    }
 }
 
 impl SnapshotSource for Snapshot {
@@ -164,6 +193,7 @@ impl SnapshotSource for Snapshot {
         let progress = self.progress.clone();
         let verified_header = self.verified_header.clone();
         let keep_alive_interval = self.keep_alive_interval;
+        let fork = self.fork.take();
         // Valkey 9 and later write the snapshot in the format of the version that the replica
         // announces.
         let version = match version_key(&self.metadata.engine_version)[..] {
@@ -191,7 +221,10 @@ impl SnapshotSource for Snapshot {
             if let Some(gate) = &gate {
                 gate.wait_until_open().map_err(std::io::Error::other)?;
             }
-            let stream = connection.begin()?;
+            let stream = match fork {
+                Some(fork) => connection.begin_at_position(|at| fork.send(at).unwrap_or(()))?,
+                None => connection.begin()?,
+            };
             if let Some(gate) = &gate {
                 gate.report_point_fixed();
             }
@@ -207,7 +240,8 @@ impl SnapshotSource for Snapshot {
     }
 
     fn finish(&mut self) -> Result<BackupMetadata> {
-        let Some(header) = self.verified_header.get() else {
+        let verified_header = self.verified_header.clone();
+        let Some(header) = verified_header.get() else {
             let message = format!("the snapshot of {} was not read completely", self.admin.name);
             return Err(Error::integrity(message));
         };
@@ -237,7 +271,13 @@ impl SnapshotSource for Snapshot {
             .and_then(|seconds| Some(Time::from_micros(seconds.parse::<i64>().ok()? * 1_000_000)));
         metadata.stop = fork_position(header).or_else(|| info_after.position());
         metadata.history = metadata.stop.as_ref().map(|p| p.history.clone()).unwrap_or_default();
-        add_key_counts(&mut metadata, header, &self.info_before, &info_after);
+        let location = self.wait_for_location();
+        // The mark of a location is a write, after which no count would be known to be exact.
+        let counted = location.as_ref().map_or(&info_after, |location| &location.info);
+        add_key_counts(&mut metadata, header, &self.info_before, counted);
+        if let Some(location) = location {
+            location.apply_to(&mut metadata);
+        }
         Ok(metadata)
     }
 

@@ -4,7 +4,7 @@
 
 use crate::{
     access_list::acl_file_content,
-    cluster,
+    aof_manifest, cluster,
     connect::{Session, admin_session},
     flavour::Flavour,
     keydb,
@@ -15,7 +15,7 @@ use crate::{
 use mainstay_drivers::{
     Result,
     engine::{ConfigureOutcome, Exposure, Node, ServiceSpec},
-    files::unblocked,
+    files::{self, unblocked},
     runtime::{FileSpec, InstanceSpec},
 };
 use mainstay_engine_support::{environment, instance_file_stem, private_file};
@@ -76,7 +76,7 @@ fn config_text(node: &Node) -> String {
     let mut lines = common_lines(node);
     match node.exposure {
         Exposure::Served => lines.extend(served_lines(node)),
-        Exposure::Isolated => lines.extend(isolated_lines()),
+        Exposure::Isolated => lines.extend(isolated_lines(node)),
     }
     if cluster::is_member(node) {
         lines.extend(cluster::config_lines(node));
@@ -136,6 +136,10 @@ fn served_lines(node: &Node) -> Vec<Line> {
         ("repl-diskless-load", "disabled".into()),
         ("repl-backlog-size", "16mb".into()),
     ];
+    // A replica needs the times too, as its file continues the WAL archive after a promotion.
+    if !keydb::is_keydb_node(node) && node.plan.shard.is_none() {
+        lines.push(("aof-timestamp-enabled", "yes".into()));
+    }
     lines.extend(
         parameters::chosen_lines(&node.plan.settings)
             .into_iter()
@@ -147,11 +151,15 @@ fn served_lines(node: &Node) -> Vec<Line> {
 
 /// An isolated instance has no network, no append-only file yet, no automatic snapshots, and no
 /// memory limit that would evict restored keys. It allows `DEBUG` on its socket, for the digests of
-/// values.
-fn isolated_lines() -> Vec<Line> {
+/// values. After a point-in-time recovery, the append-only file has taken the snapshot's place.
+fn isolated_lines(node: &Node) -> Vec<Line> {
+    let data = &node.paths.data;
+    let is_replayed =
+        !files::exists(data.join(DUMP_FILE)) && files::is_file(aof_manifest::path(data));
     vec![
         ("port", "0".into()),
-        ("appendonly", "no".into()),
+        ("appendonly", if is_replayed { "yes" } else { "no" }.into()),
+        ("auto-aof-rewrite-percentage", "0".into()),
         ("save", "\"\"".into()),
         ("maxmemory", "0".into()),
         ("maxmemory-policy", "noeviction".into()),

@@ -1,6 +1,7 @@
 //! Mainstay's own sessions, as the administrator on the node's private socket. So no password of
 //! Mainstay crosses a network, and an isolated instance is reached the same way. Only multi-primary
-//! and sharded clusters also connect to other nodes, at loopback addresses.
+//! and sharded clusters, and the backup of a replica, also connect to other nodes, at loopback
+//! addresses.
 
 use crate::{
     dragonfly,
@@ -22,6 +23,7 @@ use redis::{
     Value, aio::MultiplexedConnection,
 };
 use std::{
+    net::IpAddr,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -109,12 +111,18 @@ pub(super) async fn peer_admin_session(
     node: &Node,
     peer: &mainstay_drivers::engine::ClusterPeer,
 ) -> Result<Session> {
-    let stream = tokio::net::TcpStream::connect((peer.address, peer.port)).await;
+    admin_session_at(node, &peer.name, (peer.address, peer.port)).await
+}
+
+/// Like [`peer_admin_session`], for a node of which only the address is known.
+pub(super) async fn admin_session_at(
+    node: &Node,
+    name: &str,
+    address: (IpAddr, u16),
+) -> Result<Session> {
+    let stream = tokio::net::TcpStream::connect(address).await;
     let stream = stream.map_err(|_| {
-        Error::unavailable(
-            ErrorCode::NoServer,
-            format!("{} does not accept connections", peer.name),
-        )
+        Error::unavailable(ErrorCode::NoServer, format!("{name} does not accept connections"))
     })?;
     let login = RedisConnectionInfo::default()
         .set_username(ADMIN_USER)
@@ -123,7 +131,7 @@ pub(super) async fn peer_admin_session(
     let config = AsyncConnectionConfig::new()
         .set_connection_timeout(Some(REPLY_TIMEOUT))
         .set_response_timeout(Some(REPLY_TIMEOUT));
-    Session::log_in(&peer.name, stream, &login, config).await
+    Session::log_in(name, stream, &login, config).await
 }
 
 /// Like [`admin_session`], but returns `None` if the node has no running process.

@@ -90,6 +90,7 @@ impl Engine for RedisFamily {
             replicas: Some(self),
             failover: Some(self),
             backups: Some(self),
+            wal_archive: (!self.is_keydb()).then_some(self),
             accounts: Some(self),
             write_barrier: Some(self),
             assertion_queries: Some(self),

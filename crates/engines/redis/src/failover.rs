@@ -9,6 +9,7 @@
 use crate::{
     RedisFamily,
     accounts::add_replication_login,
+    archive::{blocking, retained},
     connect::{admin_session, admin_session_if_running},
     info::Info,
     role::{self, Role},
@@ -117,6 +118,11 @@ impl FailoverControl for RedisFamily {
                 node.plan.name
             );
             return Err(Error::conflict(ErrorCode::ReplicaIncomplete, message));
+        }
+        if info.role() == Some(NodeRole::Replica) {
+            let data = node.paths.data.clone();
+            let archives_wal = node.plan.archives_wal;
+            blocking(move || Ok(retained::restart(&data, archives_wal)?)).await?;
         }
         let former_role = role::read_text(node).await?;
         role::write(node, Role::Primary).await?;

@@ -125,12 +125,13 @@ impl Info {
     }
 
     /// Returns `ip:port` of each online replica, from lines like
-    /// `slave0:ip=10.0.0.2,port=6379,state=online,…`. A backup connects like a replica, but never
-    /// becomes online.
+    /// `slave0:ip=10.0.0.2,port=6379,state=online,…`. A backup connects like a replica, but has
+    /// no port.
     pub fn replicas(&self) -> Vec<String> {
         let online = |(key, value): (&String, &String)| {
             key.strip_prefix("slave")?.parse::<u32>().ok()?;
-            let is_online = ["online", "stable_sync"].contains(&field(value, "state")?);
+            let is_online = ["online", "stable_sync"].contains(&field(value, "state")?)
+                && field(value, "port") != Some("0");
             is_online
                 .then(|| Some(format!("{}:{}", field(value, "ip")?, field(value, "port")?)))
                 .flatten()

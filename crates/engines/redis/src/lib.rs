@@ -13,9 +13,11 @@
 mod access_list;
 mod accounts;
 mod aof_manifest;
+mod archive;
 mod assertion_queries;
 mod browse;
 mod capture;
+mod changes;
 mod cluster;
 mod command;
 mod comparison;

@@ -7,6 +7,7 @@
 
 use crate::{
     RedisFamily, aof_manifest,
+    archive::backup_position,
     capture::capture,
     config::{isolated_files, path_text, service},
     connect::{Session, admin_session},
@@ -75,6 +76,7 @@ impl Backups for RedisFamily {
         // The server would load a leftover append-only file instead of the snapshot.
         remove_dir(&data.join(AOF_DIR)).await?;
         make_directories(node).await?;
+        backup_position::save(data, metadata)?;
         chown_to_node_user(node, data).await?;
         Ok(vec![run_check_rdb(self.flavour.name, node).await?])
     }
@@ -138,6 +140,7 @@ impl Backups for RedisFamily {
         for file in isolated_files(node) {
             remove_file(&file).await?;
         }
+        remove_file(&backup_position::file(&node.paths.data)).await?;
         if node.plan.peers.is_some() {
             // Multi-primary nodes start from the snapshot.
             remove_file(&node.paths.data.join(keydb::AOF_FILE)).await?;

@@ -6,11 +6,12 @@
 //! file.
 
 use crate::{
+    archive::entries::encode,
     keep_alive::KeepAliveReader,
     rdb::{Header, RdbVerifier},
 };
 use mainstay_drivers::progress::Progress;
-use mainstay_model::Secret;
+use mainstay_model::{Secret, node::WalPosition};
 use std::{
     io::{self, Read, Write},
     os::unix::net::UnixStream,
@@ -91,17 +92,32 @@ impl SnapshotStream {
     /// Requests the snapshot, and returns when it has begun. Later writes are not in it.
     pub fn begin(mut self) -> io::Result<SnapshotStream> {
         self.send(&["SYNC"])?;
+        self.receive_announcement()
+    }
+
+    /// Like [`SnapshotStream::begin`], but first passes the snapshot's position to `on_fork`.
+    pub fn begin_at_position(
+        mut self,
+        on_fork: impl FnOnce(WalPosition),
+    ) -> io::Result<SnapshotStream> {
+        self.send(&["PSYNC", "?", "-1"])?;
+        let reply = self.read_reply()?;
+        let position = reply.strip_prefix("+FULLRESYNC ").and_then(|rest| {
+            let (id, offset) = rest.split_once(' ')?;
+            Some(WalPosition::from_bytes(id, offset, offset.parse().ok()?))
+        });
+        on_fork(position.ok_or_else(|| rejection_error("PSYNC", &reply))?);
+        self.receive_announcement()
+    }
+
+    fn receive_announcement(mut self) -> io::Result<SnapshotStream> {
         self.framing = self.read_announcement()?;
         self.account_for_buffered_bytes();
         Ok(self)
     }
 
     fn send(&mut self, words: &[&str]) -> io::Result<()> {
-        let head = format!("*{}\r\n", words.len());
-        let text = words
-            .iter()
-            .fold(head, |request, word| format!("{request}${}\r\n{word}\r\n", word.len()));
-        self.connection.write_all(text.as_bytes())
+        self.connection.write_all(encode(words).as_bytes())
     }
 
     /// Sends a command that must get a status reply.
@@ -130,14 +146,19 @@ impl SnapshotStream {
         }
     }
 
-    /// Reads the line that precedes the snapshot: its length, or its end marker.
-    fn read_announcement(&mut self) -> io::Result<Framing> {
-        let line = loop {
+    /// Reads the next line that is not empty.
+    fn read_reply(&mut self) -> io::Result<String> {
+        loop {
             let line = self.read_line()?;
             if !line.is_empty() {
-                break line;
+                return Ok(line);
             }
-        };
+        }
+    }
+
+    /// Reads the line that precedes the snapshot: its length, or its end marker.
+    fn read_announcement(&mut self) -> io::Result<Framing> {
+        let line = self.read_reply()?;
         let framing = match line.strip_prefix("$EOF:") {
             Some(marker) => marker.as_bytes().try_into().ok().map(Framing::Marker),
             None => line.strip_prefix('$').and_then(|n| n.parse().ok()).map(Framing::Length),

@@ -128,7 +128,7 @@ pub(super) async fn lose_and_recover(
 }
 
 /// Makes sure that the cluster has recent data to send off-site. With a WAL archive it changes the
-/// data; otherwise it makes a backup. Returns the kind of data, and the time that the off-site
+/// rows; otherwise it makes a backup. Returns the kind of data, and the time that the off-site
 /// storage has to reach.
 async fn change_data(session: &Session, cluster: &str, rows: u32) -> Outcome<(Data, Time)> {
     let engine = session
@@ -136,7 +136,8 @@ async fn change_data(session: &Session, cluster: &str, rows: u32) -> Outcome<(Da
         .await?;
     let has_wal = engine.capabilities.iter().any(|capability| capability == "point_in_time");
     let data = Data::for_engine(&engine.name);
-    if !has_wal {
+    // The damage to keys would leave none to recover.
+    if !has_wal || matches!(data, Data::Keys) {
         let request = routes::create_backup(cluster, &CreateBackup::default());
         let id = session.perform_for_result(request).await?.backup;
         // Some engines note the time of a backup in whole seconds.

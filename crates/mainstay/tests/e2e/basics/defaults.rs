@@ -1,7 +1,7 @@
 //! What a cluster gets without any option, and that it is enough to get data back.
 
 use crate::support::{Mainstay, cloud::http, lose_data_dir};
-use mainstay_testkit::until;
+use mainstay_testkit::{saw, until};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -145,13 +145,21 @@ fn kits(m: &Mainstay) -> Vec<String> {
 fn adding_the_first_offsite_storage_is_enough_to_survive_the_machine() {
     let mut m = Mainstay::start().with_default_protection();
     m.cli(&["cluster", "create", "cache", "--engine", m.redis_engine()]);
-    assert_protected(&m, "cache", false);
+    assert_protected(&m, "cache", true);
     m.redis("cache", &["set", "written", "after the first backup"]);
     assert_eq!(add_offsite(&m, &[])["covered_clusters"], json!(["cache"]));
     let [kit] = kits(&m).try_into().unwrap();
     until("a new backup is off-site", || {
         let backups = backups_of(&m, "cache");
         backups.len() == 2 && backups[0]["status"] == "completed"
+    });
+    m.redis("cache", &["rpush", "archived", "only in the WAL archive"]);
+    let written_at = jiff::Timestamp::now();
+    until("the last write is off-site", || {
+        let offsite = saw(m.cli(&["cluster", "show", "cache"])["offsite"].clone());
+        offsite["to"]
+            .as_str()
+            .is_some_and(|to| to.parse::<jiff::Timestamp>().unwrap() >= written_at)
     });
     m.cli(&["backup", "control-plane", "--now"]);
 
@@ -164,6 +172,7 @@ fn adding_the_first_offsite_storage_is_enough_to_survive_the_machine() {
     until("the key is back", || {
         m.credentials("cache").redis(&["get", "written"]).out.trim() == "after the first backup"
     });
+    assert_eq!(m.redis("cache", &["lrange", "archived", "0", "-1"]), "only in the WAL archive");
 }
 
 #[test]

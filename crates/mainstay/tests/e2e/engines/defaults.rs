@@ -29,12 +29,12 @@ fn mysql() {
 
 #[test]
 fn valkey() {
-    check("valkey", "valkey", false);
+    check("valkey", "valkey", true);
 }
 
 #[test]
 fn redis() {
-    check("redis8", "redis", false);
+    check("redis8", "redis", true);
 }
 
 #[test]

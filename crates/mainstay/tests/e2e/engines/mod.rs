@@ -7,6 +7,8 @@ mod experimental;
 mod extra_endpoints;
 mod imports;
 mod kafka_nodes;
+mod key_changes;
+mod key_pitr;
 mod keycloak;
 mod marked_values;
 mod minor_upgrades;
