@@ -22,9 +22,7 @@ it('creates a cluster with its backups as they were chosen, although their stora
   await page.goto('/p/default/clusters/new?step=3&engine=valkey');
   await advanced(page);
   await page.getByRole('switch', { name: 'Require TLS' }).waitFor();
-  expect(await page.getByRole('switch', { name: /Point-in-time/ }).count(), 'Valkey has none').toBe(
-    0,
-  );
+  await page.getByRole('switch', { name: /Point-in-time/, checked: true }).waitFor();
   await page.goto('/p/default/clusters/new?step=3&engine=postgres&version=15&mode=single');
   await page.getByRole('textbox', { name: 'Name' }).waitFor();
   expect(await page.getByRole('switch').count(), 'the options are under Advanced').toBe(0);

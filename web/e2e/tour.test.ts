@@ -5,6 +5,7 @@ import type { AddressInfo } from 'node:net';
 import type { BrowserContext, Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { Asking } from './pages/clusters';
+import { CHANGE_DIALOGS, CHANGE_PAGES, withChanges } from './tour/changes';
 import { fill, inspect, leave, menu, see, visit, type Stop } from './tour/guide';
 import {
   brokenTokens,
@@ -130,6 +131,8 @@ const channelSecret: Stop = [
 tour('page', PAGES);
 tour('dialog', [...CLUSTER_DIALOGS, channelSecret, ...PROJECT_DIALOGS]);
 tour('staged', STAGED_DIALOGS, staged);
+tour('page', CHANGE_PAGES, withChanges);
+tour('staged', CHANGE_DIALOGS, withChanges);
 tour('staged', OTHER_DIALOGS, otherStates);
 tour('page', [...SIGN_IN_PAGES, ...OTHER_PAGES], otherStates);
 for (const person of ['operator', 'administrator'] as const) {

@@ -20,6 +20,7 @@ import { Missing, MissingOutsideShell, PageError } from './routes/Missing';
 import { Waiting } from './shared/ui/Skeletons';
 import { auditSearch } from './features/audit/search';
 import { backupsSearch } from './features/backups/search';
+import { changesSearch } from './features/changes/search';
 import { groupsSearch } from './features/groups/search';
 import { logsSearch } from './features/logs/search';
 import { operationsSearch } from './features/operations/search';
@@ -223,6 +224,13 @@ const restores = createRoute({
   component: lazyRouteComponent(() => import('./routes/Restores'), 'Restores'),
 });
 
+const changes = createRoute({
+  getParentRoute: () => clusterRoute,
+  path: '/changes',
+  validateSearch: changesSearch,
+  component: lazyRouteComponent(() => import('./routes/Changes'), 'Changes'),
+});
+
 const projectBackups = createRoute({
   getParentRoute: () => projectRoute,
   path: '/backups',
@@ -340,6 +348,7 @@ const tabs = [
   nodes,
   backups,
   restores,
+  changes,
   metrics,
   activity,
   logs,

@@ -147,6 +147,8 @@ export interface RestoreSearch {
   restore?: string;
   /** A moment, in place of the backup. */
   at?: string;
+  /** The ID of a change, in place of both: the restore stops just before it. */
+  before?: string;
   to?: 'new' | 'this' | 'other' | 'tables';
 }
 
@@ -154,6 +156,7 @@ export function restoring(raw: Raw): RestoreSearch {
   return clean({
     restore: text(raw['restore'], 60),
     at: text(raw['at'], 40),
+    before: text(raw['before'], 60),
     to: oneOf(raw['to'], ['new', 'this', 'other', 'tables'] as const),
   });
 }

@@ -32,9 +32,9 @@ const PROJECT_PAGES: [&str; 12] = [
 ];
 /// The pages below `/p/PROJECT/clusters/CLUSTER`.
 #[rustfmt::skip]
-const CLUSTER_PAGES: [&str; 16] = [
-    "access", "activity", "audit", "backups", "data", "databases", "indices", "logs", "metrics",
-    "nodes", "queues", "restores", "settings", "terminal", "topics", "users",
+const CLUSTER_PAGES: [&str; 17] = [
+    "access", "activity", "audit", "backups", "changes", "data", "databases", "indices", "logs",
+    "metrics", "nodes", "queues", "restores", "settings", "terminal", "topics", "users",
 ];
 
 /// Serves all paths outside the API: the manual, a file of the dashboard, or its page. For an

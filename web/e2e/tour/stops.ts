@@ -58,6 +58,7 @@ export const PAGES: Stop[] = [
   ...[1, 2, 3].map((step): Stop => [`create-${step}`, `clusters/new?step=${step}&name=orders`]),
   ['create-advanced', 'clusters/new?step=3&name=orders', advanced],
   ['overview', KEPT],
+  ['changes-without-pitr', `${KEPT}/changes`, see('recovery (PITR) is off')],
   ['clusters-with-copy', 'clusters?q=staging', see('Staging copy, expires')],
   ['overview-of-copy', 'clusters/staging', see('This staging copy has no backup')],
   ...[
@@ -175,6 +176,13 @@ export const CLUSTER_DIALOGS: Stop[] = [
     /^This cluster/,
     'Delta restore',
     see('What is lost'),
+  ],
+  [
+    'restore-mistake-without-pitr',
+    `${KEPT}/restores`,
+    'Restore…',
+    /^A wrong/,
+    see('cannot be undone alone'),
   ],
   ['restore-tables', `${KEPT}/restores`, 'Restore…', /^Single tables/],
   [

@@ -33,6 +33,7 @@ const SECTIONS: Record<MakeRouteMatchUnion['fullPath'], string> = {
   '/p/$project/clusters/$cluster/activity': 'clusters/activity',
   '/p/$project/clusters/$cluster/audit': 'run/sign-in-and-roles#audit-log',
   '/p/$project/clusters/$cluster/backups': 'backups/backups',
+  '/p/$project/clusters/$cluster/changes': 'backups/undo',
   '/p/$project/clusters/$cluster/data': 'clusters/browsing-data',
   '/p/$project/clusters/$cluster/databases': 'clusters/databases-and-users#databases',
   '/p/$project/clusters/$cluster/indices': 'clusters/topics-queues-and-indices#opensearch',

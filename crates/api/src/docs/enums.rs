@@ -18,7 +18,7 @@ type Words = Vec<Value>;
 const STORAGES: [&str; 5] = ["local", "s3", "sftp", "borg", "snapshot"];
 const PROVIDERS: [&str; 3] = ["hetzner", "digitalocean", "ec2"];
 const CHANNELS: [&str; 6] = ["email", "webhook", "slack", "discord", "teams", "ntfy"];
-const CAPABILITIES: [&str; 31] = [
+const CAPABILITIES: [&str; 32] = [
     "failover",
     "synchronous",
     "sessions",
@@ -27,6 +27,7 @@ const CAPABILITIES: [&str; 31] = [
     "stopped_backups",
     "accounts",
     "point_in_time",
+    "changes",
     "terminal",
     "extract",
     "partial_restore",

@@ -59,3 +59,9 @@ it('does not call a count of missing rows a change', () => {
     entryTitle({ action: 'addMissingRows', changes: { count_only } });
   expect([title(true), title(false)]).toEqual(['Count missing rows', 'Add missing rows']);
 });
+
+it('does not call the count of an undo an undo', () => {
+  const title = (count_only: boolean) =>
+    entryTitle({ action: 'undoChange', changes: { count_only } });
+  expect([title(true), title(false)]).toEqual(['Count undo of a change', 'Undo change']);
+});

@@ -17,6 +17,7 @@ export function resultLook(result: string): Look {
 const actions: Record<string, string> = {
   deleteEarlierControlPlaneBackups: 'Delete Mainstay’s earlier backups',
   forceCancelOperation: 'Interrupt operation',
+  listChangedRows: 'View rows of a change',
   rebuildCoordination: 'Rebuild etcd',
   retireStorage: 'Retire lost storage',
   scheduleRehearsals: 'Schedule recovery rehearsals',
@@ -42,9 +43,10 @@ export function actionTitle(action: string): string {
   return words.charAt(0).toUpperCase() + words.slice(1);
 }
 
-/** The title of an entry. A request that only counts missing rows has the same action as one that adds them. */
+/** The title of an entry. A request that only counts has the same action as one that writes. */
 export function entryTitle(entry: { action: string; changes?: Record<string, unknown> }): string {
-  return entry.changes?.['count_only'] === true ? 'Count missing rows' : actionTitle(entry.action);
+  if (entry.changes?.['count_only'] !== true) return actionTitle(entry.action);
+  return entry.action === 'undoChange' ? 'Count undo of a change' : 'Count missing rows';
 }
 
 export const objectKindTitle = (kind: string): string =>

@@ -37,6 +37,12 @@ const TABS: readonly Tab[] = [
         keywords: 'schedules retention pitr point-in-time recovery',
       },
       { label: 'Restores', path: 'restores' },
+      {
+        label: 'Changes',
+        path: 'changes',
+        needs: 'changes',
+        keywords: 'undo mistake wrong deleted dropped',
+      },
     ],
   },
   {

@@ -122,3 +122,17 @@ it('knows an operation once, however many lists it is in', () => {
     ['a', 'succeeded'],
   ]);
 });
+
+it('tells the undo of a change from its count', () => {
+  const text = (undone: boolean, reverted: number) =>
+    doneText({
+      kind: 'undo_change',
+      cluster: 'shop',
+      output: { undone, tables: [{ restored: 0, reverted, removed: 0 }] },
+    } as Operation);
+  expect([text(false, 1), text(true, 1), text(true, 0)]).toEqual([
+    'Compared a change with the data of shop. Nothing was undone.',
+    'Undid a change of shop.',
+    'Found nothing to undo in shop.',
+  ]);
+});

@@ -11,6 +11,9 @@ import { written, type Window } from './moment';
 /** The target of a restore: a new cluster, the cluster of the backup, or another existing cluster. */
 export type Where = 'new' | 'this' | 'other';
 
+/** The answer to "What happened?": a wrong statement, the loss of the cluster's data, or nothing, as only a copy is wanted. */
+export type Cause = 'mistake' | 'loss' | 'copy';
+
 /**
  * How an existing cluster is restored. `beside` restores next to the current data and then switches over. `delta` overwrites only what
  * differs, with or without a safety backup first.
@@ -111,7 +114,8 @@ export function withNewestMoment(
   latest?: string | null,
 ): RestoreSearch {
   const newest = newestGood(backups, latest);
-  if (asked.restore !== 'newest' || asked.at || asked.to || !window || !newest) return asked;
+  if (asked.restore !== 'newest' || asked.at || asked.before || asked.to || !window || !newest)
+    return asked;
   return window.to > (parse(asOf(newest)) ?? 0)
     ? { ...asked, at: written(window.to), to: 'this' }
     : asked;

@@ -1,9 +1,9 @@
 import { expect, it, vi } from 'vitest';
 import type { Backup, PointInTime } from '~/api/schema';
+import { inWords } from '~/shared/lib/time';
 import {
   backupBeside,
   byKey,
-  inWords,
   momentFault,
   scaleOf,
   settled,
@@ -78,12 +78,10 @@ it('is walked by keys', () => {
 it('says why a moment cannot be had', () => {
   expect(momentFault(w, at('13:05:30'), now, clock)).toBeUndefined();
   expect(momentFault(w, at('05:30:00'), now, clock)).toBe(
-    'The WAL archive has a gap from 06:00:00 today to 07:00:00 today.',
+    'The archive has a gap from 06:00:00 today to 07:00:00 today.',
   );
   expect(momentFault(w, at('02:00:00'), now, clock)).toContain('starts at 04:14:00 today');
-  expect(momentFault(w, at('14:20:59'), now, clock)).toBe(
-    'The WAL archive ends at 15:20:58 today.',
-  );
+  expect(momentFault(w, at('14:20:59'), now, clock)).toBe('The archive ends at 15:20:58 today.');
   expect(momentFault(w, at('15:00:00'), now, clock)).toBe('This time is in the future.');
   expect(momentFault(w, undefined, now, clock)).toContain('including seconds');
 });

@@ -1,6 +1,6 @@
 import type { Backup, PointInTime } from '~/api/schema';
 import { restorable } from '~/features/backups';
-import { inputValue, moment, parse, wall, type Clock } from '~/shared/lib/time';
+import { inputValue, inWords, parse, type Clock } from '~/shared/lib/time';
 
 /**
  * The period to which point-in-time recovery can restore, except for its gaps. Times are in ms since 1970; `from` and `to` are whole
@@ -89,11 +89,6 @@ export function byKey(
   }
 }
 
-/** Formats a time like `moment`, but with seconds. */
-export function inWords(at: number, now: number, clock: Clock = {}): string {
-  return moment(at, now, clock).replace(wall(at, clock), wall(at, clock, true));
-}
-
 /** Returns why a time cannot be restored, or `undefined` if it can. */
 export function momentFault(
   w: Window,
@@ -106,9 +101,9 @@ export function momentFault(
   if (at < w.from)
     return `Point-in-time recovery starts at ${say(w.from)}. Choose a later time or a backup.`;
   if (at > w.to)
-    return at > now ? 'This time is in the future.' : `The WAL archive ends at ${say(w.to)}.`;
+    return at > now ? 'This time is in the future.' : `The archive ends at ${say(w.to)}.`;
   const gap = gapAt(w, at);
-  return gap ? `The WAL archive has a gap from ${say(gap.from)} to ${say(gap.to)}.` : undefined;
+  return gap ? `The archive has a gap from ${say(gap.from)} to ${say(gap.to)}.` : undefined;
 }
 
 /** Formats a time for URLs and requests: ISO 8601 in UTC, without zero milliseconds. */

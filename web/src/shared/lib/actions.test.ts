@@ -56,6 +56,15 @@ it('leads to the dialog for the node, in the cluster that the action names or el
   expect(linkOf(promote, 'lab')).toBeUndefined();
 });
 
+it('leads to a restore to before a change', () => {
+  expect(linkOf(action('extract_before_change', { target: 'ch_1' }), 'lab', 'shop')).toEqual({
+    to: '/p/lab/clusters/shop/changes',
+    search: { restore: 'newest', before: 'ch_1', to: 'tables' },
+    needs: 'operator',
+  });
+  expect(linkOf(action('restore_before_change'), 'lab', 'shop')?.search).toBeUndefined();
+});
+
 it('preselects a restore in place only for a named cluster and backup', () => {
   expect(linkOf(action('restore', { cluster: 'shop', target: 'bk_1' }), 'lab')?.search).toEqual({
     restore: 'bk_1',

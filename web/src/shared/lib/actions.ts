@@ -82,6 +82,20 @@ function restore(to?: 'this' | 'tables'): Place {
   };
 }
 
+/** The restore dialog for the moment before the change that the action names. */
+function restoreBefore(to?: 'tables'): Place {
+  return ({ action, cluster }) =>
+    cluster
+      ? {
+          to: `${cluster}/changes`,
+          search: action.target
+            ? given({ restore: 'newest', before: action.target, to })
+            : undefined,
+          needs: 'operator',
+        }
+      : undefined;
+}
+
 const backup: Place = ({ action, project, cluster }) => ({
   to: `${cluster ?? project}/backups`,
   search: given({ backup: action.target }),
@@ -165,8 +179,10 @@ export const CONTROLS: EnumTable<ActionKind, Control | null> = {
   enable_db_user: { label: 'Enable {target}', place: users },
   enable_pitr: { label: 'Enable PITR', place: backups },
   end_old_password: { label: 'End old password for {target}', place: users },
+  extract_before_change: { label: 'Restore single tables', place: restoreBefore('tables') },
   finalize_upgrade: { label: 'Finalize upgrade', place: dialog('finalize-upgrade', 'admin') },
   interrupt_operation: { label: 'Interrupt', place: operation },
+  list_changes: { label: 'Changes', place: tab('/changes') },
   map_sso_group: { label: 'Map group', place: () => ({ to: '/sso' }) },
   move_node: { label: 'Move {target}', place: dialog('move', 'admin', '/nodes') },
   promote_node: { label: 'Promote {target}', place: dialog('promote', 'admin', '/nodes') },
@@ -201,6 +217,7 @@ export const CONTROLS: EnumTable<ActionKind, Control | null> = {
   restart_cluster: { label: 'Restart', place: dialog('restart', 'operator') },
   restart_node: { label: 'Restart {target}', place: dialog('reboot', 'operator', '/nodes') },
   restore: { label: 'Restore', place: restore('this') },
+  restore_before_change: { label: 'Restore to before this change', place: restoreBefore() },
   restore_delta: { label: 'Restore', place: restore('this'), option: DELTA },
   restore_newer_backup: { label: 'Choose the newer backup', place: restore() },
   restore_part: {

@@ -70,6 +70,11 @@ export function moment(at: number, now: number, clock: Clock = {}): string {
   return `${date(at, clock)}, ${time}`;
 }
 
+/** Formats a time like `moment`, but with seconds. */
+export function inWords(at: number, now: number, clock: Clock = {}): string {
+  return moment(at, now, clock).replace(wall(at, clock), wall(at, clock, true));
+}
+
 /** Formats a time relative to now, such as "4 min ago" or "in 9 h". From a week away it gives the date. */
 export function age(at: number, now: number, clock: Clock = {}): string {
   const elapsed = now - at;

@@ -2,12 +2,12 @@ import { useState } from 'react';
 import { Tooltip } from '@mantine/core';
 import { serverNow, useNow } from '~/shared/lib/now';
 import { usePreference } from '~/shared/lib/preferences';
-import { age, exact, moment, parse, wall } from '~/shared/lib/time';
+import { age, exact, inWords, moment, parse, wall } from '~/shared/lib/time';
 
 interface Props {
   at: string | number | null | undefined;
-  /** `moment`: 03:14 today. `age`: 4 min ago. `wall`: 14:02. `seconds`: 14:02:11. */
-  as?: 'moment' | 'age' | 'wall' | 'seconds';
+  /** `moment`: 03:14 today. `second`: 03:14:07 today. `age`: 4 min ago. `wall`: 14:02. `seconds`: 14:02:11. */
+  as?: 'moment' | 'second' | 'age' | 'wall' | 'seconds';
   /** The reason that is shown if there is no time. */
   none?: string;
 }
@@ -27,7 +27,9 @@ export function Time({ at, as = 'moment', none = 'Unknown' }: Props) {
       ? age(then, now, clock)
       : as === 'moment'
         ? moment(then, now, clock)
-        : wall(then, clock, as === 'seconds');
+        : as === 'second'
+          ? inWords(then, now, clock)
+          : wall(then, clock, as === 'seconds');
   // A list may have a thousand times, so the tooltip's text is computed only after the pointer has entered. The
   // `Tooltip` is always rendered: adding it then would replace the element, and a click that had begun would be lost.
   return (

@@ -1,6 +1,7 @@
 import { Card, Group, Stack } from '@mantine/core';
 import { useInfiniteQuery, useQuery } from '@tanstack/react-query';
 import { useNavigate, useParams, useSearch } from '@tanstack/react-router';
+import { FindMistakeButton } from '~/features/changes';
 import { clusterQuery, recoverabilityOf, schedulesQuery, useDialog } from '~/features/clusters';
 import { PointInTimeLine, SafeguardsCard } from '~/features/safeguards';
 import { Schedules } from '~/features/schedules';
@@ -52,14 +53,17 @@ export function BackupsPage() {
           {recoverability.text}
         </Sentence>
         {deleted ? null : (
-          <ActButton
-            needs="operator"
-            variant="default"
-            blocked={query.data && !mayHaveRestorable && `No backup of ${name} is complete.`}
-            onClick={() => open({ what: 'restore', backup: 'newest' })}
-          >
-            Restore…
-          </ActButton>
+          <Group gap="sm">
+            <FindMistakeButton project={project} cluster={cluster} />
+            <ActButton
+              needs="operator"
+              variant="default"
+              blocked={query.data && !mayHaveRestorable && `No backup of ${name} is complete.`}
+              onClick={() => open({ what: 'restore', backup: 'newest' })}
+            >
+              Restore…
+            </ActButton>
+          </Group>
         )}
       </Group>
       {deleted ? null : (

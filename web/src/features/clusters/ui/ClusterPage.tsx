@@ -113,7 +113,12 @@ function useDialogs() {
       if (next.what !== 'restore') return setDialog(next);
       return void navigate({
         to: '.',
-        search: (before: object) => ({ ...before, backup: undefined, restore: next.backup }),
+        search: (before: object) => ({
+          ...before,
+          backup: undefined,
+          change: undefined,
+          restore: next.backup,
+        }),
       } as never);
     },
     [navigate],
@@ -132,21 +137,22 @@ function useDialogs() {
 
 /** Shows the restore dialog over the current page if the URL asks for it. */
 function Restoring({ project, cluster }: { project: string; cluster: Cluster }) {
-  const { restore, at, to } = useSearch({ from: '/shell/p/$project/clusters/$cluster' });
+  const { restore, at, before, to } = useSearch({ from: '/shell/p/$project/clusters/$cluster' });
   const navigate = useNavigate();
   if (!restore) return null;
   const change = (asked: RestoreSearch) =>
     void navigate({
       to: '.',
-      search: (before: object) => clean({ ...before, ...asked }),
+      search: (search: object) => clean({ ...search, ...asked }),
       replace: true,
     } as never);
-  const close = () => change({ restore: undefined, at: undefined, to: undefined });
+  const close = () =>
+    change({ restore: undefined, at: undefined, before: undefined, to: undefined });
   return (
     <ClusterRestore
       project={project}
       cluster={cluster}
-      asked={{ restore, at, to }}
+      asked={{ restore, at, before, to }}
       onChange={change}
       onClose={close}
     />

@@ -1,7 +1,9 @@
 import { Button, Group, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
+import { useNavigate } from '@tanstack/react-router';
 import { polled } from '~/api/polling';
 import type { Backup, Cluster } from '~/api/schema';
+import { ChangeLink, ChangeMarks, FindMistakeButton, useNotableChanges } from '~/features/changes';
 import { useClock } from '~/shared/lib/clock';
 import { serverNow, useNow } from '~/shared/lib/now';
 import { moment, parse } from '~/shared/lib/time';
@@ -75,7 +77,12 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
           <OffsiteLine project={project} cluster={cluster} isBackingUp={isRunning === true} />
         ) : null}
         {backups && backups.items.length > 0 ? (
-          <Week backups={backups.items} loadedAfter={backups.loadedAfter} />
+          <Week
+            project={project}
+            cluster={cluster}
+            backups={backups.items}
+            loadedAfter={backups.loadedAfter}
+          />
         ) : null}
         <Group gap="sm">
           <RoleGate needs="operator">
@@ -95,6 +102,7 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
               </LinkButton>
             ) : null}
           </RoleGate>
+          <FindMistakeButton project={project} cluster={cluster} />
           <Group gap="sm" wrap="nowrap" flex="1 1 200px">
             <Text size="sm" c="dimmed" flex={1}>
               {awaitsFirstBackup && nextBackupAt ? null : nextBackupAt ? (
@@ -123,13 +131,39 @@ function markName(b: Backup, at: string): string {
   return `${at}: ${lookOf('backup', b.status).word.toLowerCase()}${proof}`;
 }
 
-/** Draws the backups of the last seven days on a time line. Backups before the time `loadedAfter` are not loaded. */
-function Week({ backups, loadedAfter }: { backups: readonly Backup[]; loadedAfter: number }) {
+/** Draws the backups and notable changes of the last seven days on a time line. Backups before the time `loadedAfter` are not loaded. */
+function Week({
+  project,
+  cluster,
+  backups,
+  loadedAfter,
+}: {
+  project: string;
+  cluster: Cluster;
+  backups: readonly Backup[];
+  loadedAfter: number;
+}) {
   const clock = useClock();
   const now = serverNow();
   const shown = backups.filter((b) => now - (parse(b.created_at) ?? 0) < WEEK);
+  const notable = useNotableChanges(project, cluster);
+  const [latest] = notable.changes;
+  const navigate = useNavigate();
   return (
     <div>
+      <div className={classes.changes}>
+        <ChangeMarks
+          {...notable}
+          line={{ from: now - WEEK, to: now }}
+          onChoose={({ id }) =>
+            void navigate({
+              to: '/p/$project/clusters/$cluster/changes',
+              params: { project, cluster: cluster.name },
+              search: { change: id },
+            })
+          }
+        />
+      </div>
       <ul
         className={classes.strip}
         aria-label={`Backups of the last ${DAYS} days`}
@@ -162,6 +196,13 @@ function Week({ backups, loadedAfter }: { backups: readonly Backup[]; loadedAfte
       {now - loadedAfter < WEEK ? (
         <Text size="xs" c="dimmed">
           Backups before {moment(Math.min(loadedAfter, now), now, clock)} are not loaded here.
+        </Text>
+      ) : null}
+      {latest ? (
+        <Text size="sm" mt="xs">
+          Last notable change, <Time at={latest.at} />:{' '}
+          <ChangeLink project={project} change={latest} />
+          {latest.undone_by ? ' (undone)' : ''}
         </Text>
       ) : null}
     </div>

@@ -1,17 +1,13 @@
 import { Button, Group, Stack } from '@mantine/core';
 import { IconDownload } from '@tabler/icons-react';
+import { download } from '~/shared/lib/download';
 import { CopyField } from '~/shared/ui/CopyField';
 import { Sentence } from '~/shared/ui/Sentence';
 import { keyFile } from '../model';
 
 /** Lets the browser download `text` as a file with this name. */
 export function save(text: string, name: string) {
-  const address = URL.createObjectURL(new Blob([`${text}\n`], { type: 'text/plain' }));
-  const link = document.createElement('a');
-  link.href = address;
-  link.download = name;
-  link.click();
-  URL.revokeObjectURL(address);
+  download(new Blob([`${text}\n`], { type: 'text/plain' }), name);
 }
 
 /** Shows a recovery key to copy or download. `name` is used for the name of the downloaded file. */

@@ -4,11 +4,13 @@ import { nameOf, restorable } from '~/features/backups';
 import { useClock } from '~/shared/lib/clock';
 import { serverNow } from '~/shared/lib/now';
 import { RestoreTimeline } from './RestoreTimeline';
+import type { ChangeMarksOn } from './TimeLine';
 
 interface Props {
   backups: readonly Backup[];
   chosen?: Backup;
   onChoose: (backup: Backup) => void;
+  changeMarks: ChangeMarksOn;
   storage?: string;
   setStorage: (storage?: string) => void;
 }
@@ -17,7 +19,14 @@ const detailsOf = (backup?: Backup) =>
   [backup?.contents, backup?.description].filter(Boolean).join(', ');
 
 /** Chooses a backup from a list or on the timeline. A field cannot wrap, so the details of the chosen backup are below it. */
-export function BackupChoice({ backups, chosen, onChoose, storage, setStorage }: Props) {
+export function BackupChoice({
+  backups,
+  chosen,
+  onChoose,
+  changeMarks,
+  storage,
+  setStorage,
+}: Props) {
   const clock = useClock();
   const choices = backups.filter(restorable);
   const byId = (id: string | null) => choices.find((backup) => backup.id === id);
@@ -56,7 +65,12 @@ export function BackupChoice({ backups, chosen, onChoose, storage, setStorage }:
           allowDeselect={false}
         />
       </Group>
-      <RestoreTimeline backups={backups} chosen={chosen} onChoose={onChoose} />
+      <RestoreTimeline
+        backups={backups}
+        chosen={chosen}
+        onChoose={onChoose}
+        changeMarks={changeMarks}
+      />
     </>
   );
 }

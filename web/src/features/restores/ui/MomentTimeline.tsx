@@ -2,9 +2,9 @@ import type { Backup } from '~/api/schema';
 import { asOf } from '~/features/backups';
 import { useClock } from '~/shared/lib/clock';
 import { serverNow } from '~/shared/lib/now';
-import { parse } from '~/shared/lib/time';
-import { byKey, inWords, scaleOf, settled, type Window } from '../moment';
-import { TimeLine } from './TimeLine';
+import { inWords, parse } from '~/shared/lib/time';
+import { byKey, scaleOf, settled, type Window } from '../moment';
+import { TimeLine, type ChangeMarksOn } from './TimeLine';
 import classes from './Restores.module.css';
 
 interface Props {
@@ -12,15 +12,16 @@ interface Props {
   backups: readonly Backup[];
   at?: number;
   onChoose: (at: number) => void;
+  changeMarks: ChangeMarksOn;
 }
 
 const percent = (part: number) => `${part * 100}%`;
 
 /**
- * A time line on which the user chooses the point in time of a restore. It shows the recovery window, its gaps and the backups.
+ * A time line on which the user chooses the point in time of a restore. It shows the recovery window, its gaps, the backups and the notable changes.
  * `byKey` describes the keys that move the chosen time.
  */
-export function MomentTimeline({ window: w, backups, at = w.to, onChoose }: Props) {
+export function MomentTimeline({ window: w, backups, at = w.to, onChoose, changeMarks }: Props) {
   const clock = useClock();
   const now = serverNow();
   const scale = scaleOf(w, now);
@@ -45,6 +46,7 @@ export function MomentTimeline({ window: w, backups, at = w.to, onChoose }: Prop
       }}
       from={w.from}
       marks={marks}
+      above={changeMarks(scale)}
       pointer={scale.place(at)}
       onKey={keys}
       onPoint={(place) => onChoose(settled(w, scale.from + place * (scale.to - scale.from)))}
@@ -58,7 +60,7 @@ export function MomentTimeline({ window: w, backups, at = w.to, onChoose }: Prop
           key={gap.from}
           data-testid="timeline-gap"
           className={classes.hole}
-          title={`Cannot restore to this period: the WAL archive has a gap from ${inWords(gap.from, now, clock)} to ${inWords(gap.to, now, clock)}`}
+          title={`Cannot restore to this period: the archive has a gap from ${inWords(gap.from, now, clock)} to ${inWords(gap.to, now, clock)}`}
           style={{ left: percent(scale.place(gap.from)), right: percent(1 - scale.place(gap.to)) }}
         />
       ))}

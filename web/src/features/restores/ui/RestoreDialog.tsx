@@ -6,6 +6,7 @@ import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Backup, Cluster, PointInTime } from '~/api/schema';
 import { backupsOfQuery, lacksBackup, restorable, useOlderBackups } from '~/features/backups';
+import { ChangeMarks, changeQuery, useHasChanges, useNotableChanges } from '~/features/changes';
 import { canShard, clustersQuery, useEngine } from '~/features/clusters';
 import { serverNow } from '~/shared/lib/now';
 import { useMay } from '~/shared/lib/role';
@@ -16,6 +17,7 @@ import { parse } from '~/shared/lib/time';
 import { CountSelect } from '~/shared/ui/CountSelect';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { Loaded } from '~/shared/ui/Loaded';
+import { Sentence } from '~/shared/ui/Sentence';
 import type { RestoreSearch } from '~/search';
 import { useDraft } from '~/shared/lib/draft';
 import { errorAt } from '~/shared/ui/FieldError';
@@ -26,6 +28,7 @@ import {
   newestGood,
   requestOf,
   withNewestMoment,
+  type Cause,
   type Method,
 } from '../model';
 import { momentFault, windowOf, written } from '../moment';
@@ -36,6 +39,7 @@ import { RestorePlanPart } from './RestorePlanPart';
 import { RestoreTables } from './RestoreTables';
 import { RestoreWhen } from './RestoreWhen';
 import { RestoreWhere } from './RestoreWhere';
+import { MistakeAdvice, WhatHappened } from './WhatHappened';
 import classes from './Restores.module.css';
 
 interface Props {
@@ -132,16 +136,29 @@ function RestoreForm({
   const run = useRestore(project);
   const hasRestorable = backups.some(restorable);
   const window = windowOf(moments);
-  const at = window ? parse(asked.at) : undefined;
+  const notable = useNotableChanges(project, cluster);
+  const beforeQuery = useQuery({
+    ...changeQuery(project, asked.before ?? ''),
+    enabled: asked.before !== undefined,
+    placeholderData: notable.changes.find((change) => change.id === asked.before),
+  });
+  const before = beforeQuery.data?.cluster === cluster.name ? beforeQuery.data : undefined;
+  const at = before ? parse(before.at) : window ? parse(asked.at) : undefined;
+  // Somebody who comes with a change is not asked what happened.
+  const [asksCause] = useState(asked.before === undefined);
+  const [cause, setCause] = useState<Cause>();
+  const hasChanges = useHasChanges(project, cluster) && Boolean(cluster.point_in_time);
   const chosen =
     asked.restore === 'newest'
       ? newestGood(backups, cluster.recoverability.backup)
       : backups.find((b) => b.id === asked.restore);
   // Once the restore is sent, its own new cluster may be in the list. The name must not count as taken then, and planning stops too.
   const fault = where === 'new' ? nameFault(name, isSent(run) ? [] : taken, project) : undefined;
-  // A chosen time replaces the backup. An invalid time gives neither, and so no request.
-  const source =
-    window && at !== undefined
+  // A chosen change or time replaces the backup. An invalid one gives neither, and so no request. The time before a change is passed on
+  // as text, because a `Date` would lose its microseconds.
+  const source = asked.before
+    ? { until: before?.before }
+    : window && at !== undefined
       ? momentFault(window, at, serverNow())
         ? {}
         : { until: written(at) }
@@ -173,6 +190,37 @@ function RestoreForm({
       </EmptyState>
     );
   }
+  const answer = (next: Cause) => {
+    setCause(next);
+    if (next !== 'loss') return onChange({ ...asked, to: undefined });
+    const newest = withNewestMoment(
+      { ...asked, to: undefined },
+      window,
+      backups,
+      cluster.recoverability.backup,
+    );
+    return onChange({ ...newest, to: 'this' });
+  };
+  const question = asksCause ? (
+    <WhatHappened project={project} cluster={cluster} cause={cause} onChange={answer} />
+  ) : null;
+  if (cause === 'mistake' && hasChanges) {
+    return (
+      <Stack gap="md">
+        {question}
+        <MistakeAdvice project={project} cluster={cluster} onClose={onClose} />
+      </Stack>
+    );
+  }
+  if (asked.before && !before) {
+    return (
+      <Loaded query={beforeQuery} things="the change">
+        {(change) => (
+          <EmptyState>This is a change of another cluster, {change.cluster}.</EmptyState>
+        )}
+      </Loaded>
+    );
+  }
   const target = where === 'new' ? undefined : where === 'this' ? cluster.name : other;
   const currentPlan = request && current ? plan.data : undefined;
   const waiting = request !== undefined && (!current || plan.isFetching);
@@ -187,6 +235,14 @@ function RestoreForm({
   };
   return (
     <Stack gap="md">
+      {question}
+      {cause === 'mistake' ? (
+        <Sentence tone="idle" banner>
+          No changes of {cluster.name} are known, so the mistake cannot be undone alone. To keep the
+          later writes, restore the data from before the mistake to a new cluster, and copy back
+          what you need.
+        </Sentence>
+      ) : null}
       <div className={classes.columns}>
         <Stack gap="md">
           <RestoreWhen
@@ -194,11 +250,25 @@ function RestoreForm({
             chosen={chosen}
             window={window}
             at={at}
+            before={before}
+            changeMarks={(line) => (
+              <ChangeMarks
+                {...notable}
+                line={line}
+                chosen={before?.id}
+                onChoose={({ id }) => onChange({ ...asked, at: undefined, before: id })}
+              />
+            )}
             onBackup={(b) => {
               setStorage(undefined);
-              onChange({ ...asked, restore: b?.id ?? asked.restore, at: undefined });
+              onChange({
+                ...asked,
+                restore: b?.id ?? asked.restore,
+                at: undefined,
+                before: undefined,
+              });
             }}
-            onMoment={(next) => onChange({ ...asked, at: written(next) })}
+            onMoment={(next) => onChange({ ...asked, at: written(next), before: undefined })}
             storage={storage}
             setStorage={setStorage}
           />

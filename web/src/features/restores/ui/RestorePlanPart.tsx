@@ -6,13 +6,12 @@ import { useClock } from '~/shared/lib/clock';
 import { withActions } from '~/shared/lib/messages';
 import { useNow, serverNow } from '~/shared/lib/now';
 import { bytes } from '~/shared/lib/bytes';
-import { duration, exact, parse } from '~/shared/lib/time';
+import { duration, exact, inWords, parse } from '~/shared/lib/time';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Sentence } from '~/shared/ui/Sentence';
 import { RowsSkeleton } from '~/shared/ui/Skeletons';
 import { Time } from '~/shared/ui/Time';
 import { isAboutNewerData } from '../model';
-import { inWords } from '../moment';
 import { Message } from '~/shared/ui/Message';
 import classes from './Restores.module.css';
 
@@ -82,7 +81,7 @@ function PlanOf({ plan, backup }: { plan: RestorePlan; backup?: Backup }) {
             {plan.target} gets the data as it was at {inWords(until, serverNow(), clock)} (
             {exact(until)}){ageText}:{' '}
             {backup ? `the backup ${nameOf(backup, serverNow(), clock)}` : 'an earlier backup'} from{' '}
-            {plan.storage}, and the WAL archive after it.
+            {plan.storage}, and the archived writes after it.
           </>
         )}{' '}
         The restore needs {space}. {entryOf(CREDENTIALS, plan.action)}

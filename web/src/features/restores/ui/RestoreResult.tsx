@@ -3,10 +3,9 @@ import { useInfiniteQuery, useQuery } from '@tanstack/react-query';
 import { asOf, backupsOfQuery } from '~/features/backups';
 import { useClock } from '~/shared/lib/clock';
 import { serverNow } from '~/shared/lib/now';
-import { parse } from '~/shared/lib/time';
+import { inWords, parse } from '~/shared/lib/time';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { undoable } from '../model';
-import { inWords } from '../moment';
 import { restoreQuery } from '../queries';
 import { UndoDialog } from './UndoDialog';
 

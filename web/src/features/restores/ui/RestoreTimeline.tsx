@@ -3,13 +3,14 @@ import { nameOf, restorable } from '~/features/backups';
 import { useClock } from '~/shared/lib/clock';
 import { serverNow } from '~/shared/lib/now';
 import { line, neighbour, type Line } from '../model';
-import { TimeLine } from './TimeLine';
+import { TimeLine, type ChangeMarksOn } from './TimeLine';
 import classes from './Restores.module.css';
 
 interface Props {
   backups: readonly Backup[];
   chosen?: Backup;
   onChoose: (b: Backup) => void;
+  changeMarks: ChangeMarksOn;
 }
 
 const steps: Record<string, -1 | 1> = {
@@ -22,7 +23,7 @@ const steps: Record<string, -1 | 1> = {
 };
 
 /** Shows the backups on a timeline that ends now. A click or the arrow keys choose among those that can be restored. */
-export function RestoreTimeline({ backups, chosen, onChoose }: Props) {
+export function RestoreTimeline({ backups, chosen, onChoose, changeMarks }: Props) {
   const clock = useClock();
   const now = serverNow();
   const drawn = line(backups, now);
@@ -47,6 +48,7 @@ export function RestoreTimeline({ backups, chosen, onChoose }: Props) {
       }}
       from={drawn.from}
       marks={drawn.marks}
+      above={changeMarks(drawn)}
       chosen={chosen?.id}
       pointer={
         chosen ? (drawn.marks.find((m) => m.backup.id === chosen.id)?.place ?? 1) : undefined

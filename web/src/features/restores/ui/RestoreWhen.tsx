@@ -1,8 +1,10 @@
 import { Group, Radio, Stack } from '@mantine/core';
-import type { Backup } from '~/api/schema';
+import type { Backup, DataChange } from '~/api/schema';
 import type { Window } from '../moment';
 import { BackupChoice } from './BackupChoice';
+import { BeforeChange } from './BeforeChange';
 import { MomentChoice } from './MomentChoice';
+import type { ChangeMarksOn } from './TimeLine';
 import classes from './Restores.module.css';
 
 interface Props {
@@ -12,6 +14,9 @@ interface Props {
   window?: Window;
   /** The chosen point in time. It is absent if a backup is restored. */
   at?: number;
+  /** The change before which the restore stops. `at` is then its time. */
+  before?: DataChange;
+  changeMarks: ChangeMarksOn;
   /** It is called without a backup when the user switches back from a point in time. */
   onBackup: (b?: Backup) => void;
   onMoment: (at: number) => void;
@@ -25,6 +30,8 @@ export function RestoreWhen({
   chosen,
   window: w,
   at,
+  before,
+  changeMarks,
   onBackup,
   onMoment,
   storage,
@@ -49,16 +56,25 @@ export function RestoreWhen({
           </Radio.Group>
         ) : null}
         {w && at !== undefined ? (
-          <MomentChoice window={w} backups={backups} at={at} onChoose={onMoment} />
-        ) : (
+          <MomentChoice
+            window={w}
+            backups={backups}
+            at={at}
+            isBeforeChange={before !== undefined}
+            onChoose={onMoment}
+            changeMarks={changeMarks}
+          />
+        ) : before ? null : (
           <BackupChoice
             backups={backups}
             chosen={chosen}
             onChoose={onBackup}
+            changeMarks={changeMarks}
             storage={storage}
             setStorage={setStorage}
           />
         )}
+        {before ? <BeforeChange change={before} /> : null}
       </Stack>
     </section>
   );

@@ -8,6 +8,9 @@ import { StatusIcon } from '~/shared/ui/StatusBadge';
 import { looks } from '../model';
 import classes from './Restores.module.css';
 
+/** Draws the marks of a cluster's changes on a line between two times. */
+export type ChangeMarksOn = (line: { from: number; to: number }) => ReactNode;
+
 interface Props {
   label: string;
   /** The slider's range, current value and its text, for screen readers. */
@@ -24,6 +27,8 @@ interface Props {
   onKey: (key: string, shift: boolean) => boolean;
   /** Gets the position of a click, from 0 to 1. */
   onPoint: (place: number) => void;
+  /** Drawn above the line. The contents of a slider are hidden from screen readers, so buttons go here. */
+  above?: ReactNode;
   /** Drawn on the line, below the marks. */
   children?: ReactNode;
 }
@@ -38,6 +43,7 @@ export function TimeLine({
   pointer,
   onKey,
   onPoint,
+  above,
   children,
 }: Props) {
   useNow(60_000);
@@ -48,6 +54,7 @@ export function TimeLine({
   };
   return (
     <div>
+      <div className={classes.above}>{above}</div>
       <div
         className={classes.line}
         role="slider"

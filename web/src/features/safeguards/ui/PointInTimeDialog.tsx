@@ -81,7 +81,7 @@ export function PointInTimeDialog({ project, cluster, kept, usual, tag, onStale,
               <Radio
                 value="on"
                 label="On"
-                description="The WAL archive is kept: you can restore to any second."
+                description="All writes are archived: you can restore to any second."
               />
               <Radio
                 value="off"

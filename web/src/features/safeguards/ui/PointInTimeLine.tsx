@@ -1,12 +1,13 @@
 import { useState } from 'react';
 import { useQuery } from '@tanstack/react-query';
 import type { Cluster, PointInTime } from '~/api/schema';
-import { useEngineTitle, enginesQuery } from '~/features/clusters';
-import { inWords, momentsQuery, windowOf } from '~/features/restores';
+import { useEngineTitle, enginesQuery, useHasKeys } from '~/features/clusters';
+import { momentsQuery, windowOf } from '~/features/restores';
 import { count } from '~/shared/lib/bytes';
 import { useClock } from '~/shared/lib/clock';
 import { asSentence } from '~/shared/lib/messages';
 import { serverNow, useNow } from '~/shared/lib/now';
+import { inWords } from '~/shared/lib/time';
 import { ErrorMessage, Message } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -24,6 +25,7 @@ export function PointInTimeLine({ project, cluster }: { project: string; cluster
   const engine = engines?.items.find((e) => e.name === cluster.engine);
   // Until the engines are loaded, PITR counts as supported.
   const isSupported = engine === undefined || engine.capabilities.includes('point_in_time');
+  const hasKeys = useHasKeys(project, cluster);
   const pitr = query.data;
   return (
     <section aria-label="Point-in-time recovery" className={classes.line}>
@@ -33,7 +35,7 @@ export function PointInTimeLine({ project, cluster }: { project: string; cluster
             PITR is not available for {engineTitle(cluster.engine)}. You can restore its backups.
           </Sentence>
         ) : pitr ? (
-          <PitrStatus kept={pitr} />
+          <PitrStatus kept={pitr} archive={hasKeys ? 'command archive' : 'WAL archive'} />
         ) : query.error ? (
           <Sentence tone="bad">
             <ErrorMessage error={query.error} />
@@ -70,8 +72,14 @@ export function PointInTimeLine({ project, cluster }: { project: string; cluster
   );
 }
 
+interface StatusProps {
+  kept: PointInTime;
+  /** The name of what the engine replays. */
+  archive: string;
+}
+
 /** Says whether PITR is on, and to which period the cluster can be restored. */
-function PitrStatus({ kept: pitr }: { kept: PointInTime }) {
+function PitrStatus({ kept: pitr, archive }: StatusProps) {
   useNow(10_000);
   const clock = useClock();
   const now = serverNow();
@@ -96,21 +104,22 @@ function PitrStatus({ kept: pitr }: { kept: PointInTime }) {
           <Message text={pitr.trouble} />
         </Sentence>
       ) : null}
-      {pitr.on || pitr.breaks.length > 0 || gaps ? <Archive kept={pitr} /> : null}
+      {pitr.on || pitr.breaks.length > 0 || gaps ? <Archive kept={pitr} archive={archive} /> : null}
     </>
   );
 }
 
 /** Lists how far each storage has the WAL, and the gaps and interruptions of the archive. It starts expanded if a storage has trouble. */
-function Archive({ kept: pitr }: { kept: PointInTime }) {
+function Archive({ kept: pitr, archive }: StatusProps) {
   const clock = useClock();
   const say = (at: number) => inWords(at, serverNow(), clock);
   return (
     <details className={classes.archive} open={pitr.storages.some((s) => s.trouble)}>
       <summary>
-        WAL archive{pitr.breaks.length > 0 ? `, ${count(pitr.breaks.length, 'interruption')}` : ''}
+        {archive.replace(/^./, (letter) => letter.toUpperCase())}
+        {pitr.breaks.length > 0 ? `, ${count(pitr.breaks.length, 'interruption')}` : ''}
       </summary>
-      <ul className={classes.places} aria-label="Where the WAL archive is stored">
+      <ul className={classes.places} aria-label={`Where the ${archive} is stored`}>
         {pitr.storages.map((s) => (
           <li key={s.storage}>
             <Sentence tone={s.trouble ? 'bad' : s.to ? 'good' : 'busy'}>

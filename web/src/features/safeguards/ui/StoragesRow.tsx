@@ -53,7 +53,7 @@ function StoragesDialog({ project, cluster, onClose }: Props & { onClose: () => 
     >
       <MultiSelect
         label="Storages"
-        description="Used by backups and the WAL archive unless they name other storages"
+        description="Used by backups and PITR unless they name other storages"
         data={all ?? current}
         value={chosen}
         onChange={setChosen}
@@ -61,8 +61,8 @@ function StoragesDialog({ project, cluster, onClose }: Props & { onClose: () => 
       />
       <NoOffsiteWarning project={project} chosen={chosen} />
       <p style={{ margin: 0 }}>
-        Schedules and a WAL archive that use exactly {current.join(' and ')} follow this change.
-        Existing backups stay where they are.
+        Schedules and PITR that use exactly {current.join(' and ')} follow this change. Existing
+        backups stay where they are.
       </p>
     </ConfirmDialog>
   );

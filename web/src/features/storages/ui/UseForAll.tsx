@@ -76,7 +76,7 @@ export function UseForAllDialog({ project, storage, onClose }: Props & { onClose
       onConfirm={() => act.mutate(chosen)}
     >
       <p style={{ margin: 0 }}>
-        The backups and the WAL archive of these clusters will also go to {storage}. The first
+        The backups and the PITR archives of these clusters will also go to {storage}. The first
         backup of each cluster starts now.
       </p>
       <Loaded query={query} things="the clusters">

@@ -1,0 +1,5 @@
+import { ChangesPage } from '~/features/changes/ui/ChangesPage';
+
+export function Changes() {
+  return <ChangesPage />;
+}
