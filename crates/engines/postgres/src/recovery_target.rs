@@ -8,15 +8,17 @@
 
 use crate::{
     capture::manifest,
+    replay_stop,
     tools::{LONG_TIMEOUT, SHORT_TIMEOUT, Tool, format_lsn, parse_lsn, waldump_range},
     wal_names::{segment_name, segment_start_lsn},
 };
 use mainstay_drivers::{
     Result,
+    changes::ReplayStop,
     engine::Node,
     files::{self, unblocked},
     runtime::{ToolOutput, ToolStreams},
-    wal_archive::replay_error,
+    wal_archive::{ReplayTarget, replay_error},
 };
 use mainstay_engine_support::{arg, private_file, remove_dir, remove_file, stderr_summary};
 use mainstay_model::{Error, ErrorCode, Time};
@@ -59,18 +61,21 @@ struct LinkedWal<'a> {
     range: Range<u64>,
 }
 
-/// Returns the settings with which recovery stops at `until`. `segments` are the archive's files in
+/// Returns the settings with which recovery stops at `goal`. `segments` are the archive's files in
 /// `pg_wal`, those of `timeline` last. The directory `scratch` is created and removed.
 pub(super) async fn settings(
     node: &Node,
     segments: &[String],
     timeline: u32,
     scratch: &Path,
-    until: Time,
+    goal: &ReplayTarget,
 ) -> Result<String> {
     node.put_dir(scratch).await?;
     let wal = link_segments(node, segments, timeline, scratch).await?;
-    let (target, time) = find_target(node, &wal, until).await?;
+    let (target, time) = match &goal.stop {
+        Some(stop) => find_stop(node, &wal, stop).await?,
+        None => find_target(node, &wal, goal.until).await?,
+    };
     remove_dir(scratch).await?;
     let time = time.map(|time| time.to_string()).unwrap_or_default();
     node.put_files(vec![private_file(target_time_path(node), time)]).await?;
@@ -132,16 +137,58 @@ async fn find_target(
     if !found.has_later {
         require_complete_scan(node, wal, found.last, &output).await?;
     }
-    let (lsn, inclusive) = match found.last {
-        Some(last) => (last.lsn, "on"),
+    let (lsn, is_inclusive) = match found.last {
+        Some(last) => (last.lsn, true),
         // Recovery fails if it does not reach its target, and no record follows the backup.
         None if output.stderr.contains(NO_RECORD) => return Ok((String::new(), None)),
-        None => (wal.range.start, "off"),
+        None => (wal.range.start, false),
     };
+    Ok((target_settings(lsn, is_inclusive), found.last.map(|last| last.time)))
+}
+
+fn target_settings(lsn: u64, is_inclusive: bool) -> String {
     let lsn = format_lsn(lsn);
-    let target =
-        format!("recovery_target_lsn = '{lsn}'\nrecovery_target_inclusive = {inclusive}\n");
-    Ok((target, found.last.map(|last| last.time)))
+    let inclusive = if is_inclusive { "on" } else { "off" };
+    format!("recovery_target_lsn = '{lsn}'\nrecovery_target_inclusive = {inclusive}\n")
+}
+
+/// Like [`find_target`], for the moment just before or after a change. The server would stop at any
+/// record from the target LSN on, so this one must be the change's commit.
+async fn find_stop(
+    node: &Node,
+    wal: &LinkedWal<'_>,
+    stop: &ReplayStop,
+) -> Result<(String, Option<Time>)> {
+    let name = replay_stop::commit_name(stop)?;
+    let lsn = if stop.is_inclusive { name.lsn } else { name.first_lsn };
+    if lsn < wal.range.start {
+        let message = format!("the backup contains transaction {name} already");
+        return Err(Error::conflict(ErrorCode::LogMissing, message));
+    }
+    let mut listing = String::new();
+    if name.lsn < stop.position && stop.position <= wal.range.end {
+        let range = name.lsn..stop.position;
+        let args = waldump_range(wal.dir, wal.timeline, wal.segment_bytes, range);
+        let tool =
+            Tool { name: "pg_waldump", args, env: vec![], stdin: vec![], timeout: SHORT_TIMEOUT };
+        listing = String::from_utf8_lossy(&tool.run(node).await?.stdout).into();
+    }
+    let end = parse_transaction_end(&listing).filter(|end| end.lsn == name.lsn);
+    let Some(end) = end.filter(|_| parse_committed_xid(&listing) == Some(name.xid)) else {
+        let message = format!("the WAL archive lacks the commit of transaction {name}");
+        return Err(Error::integrity(message).with_code(ErrorCode::LogMissing));
+    };
+    Ok((target_settings(lsn, stop.is_inclusive), stop.is_inclusive.then_some(end.time)))
+}
+
+/// Parses `… tx: 735, … desc: COMMIT …`, or `… desc: COMMIT_PREPARED 735: …`.
+fn parse_committed_xid(line: &str) -> Option<u32> {
+    let (header, description) = line.split_once("desc: ")?;
+    let xid = match description.strip_prefix("COMMIT")?.strip_prefix("_PREPARED ") {
+        Some(rest) => rest.split_once(':')?.0,
+        None => header.split_once("tx: ")?.1.split_once(',')?.0,
+    };
+    xid.trim().parse().ok()
 }
 
 /// Reads the WAL up to the first transaction after `until`. The tool then ends at its closed pipe.

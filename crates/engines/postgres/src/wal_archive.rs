@@ -16,7 +16,7 @@ use crate::{
     connect::{connect_admin, sql},
     next_timeline,
     probe::ServerStatus,
-    recovery_target, replay_failure,
+    recovery_target, replay_failure, replay_stop,
     replicate::{drop_slot, ensure_slot},
     restore::wait_for_recovery,
     short_segment,
@@ -27,6 +27,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
+    changes::ChangeLog,
     engine::Node,
     files,
     runtime::{InstanceSpec, Signal},
@@ -230,8 +231,7 @@ impl WalArchiver for Postgres {
         settings.push_str(&format!(
             "recovery_target_timeline = '{timeline}'\nrecovery_target_action = 'promote'\n"
         ));
-        settings +=
-            &recovery_target::settings(node, &segments, timeline, fetched, goal.until).await?;
+        settings += &recovery_target::settings(node, &segments, timeline, fetched, goal).await?;
         unfinished_drops::record_before_replay(node).await?;
         node.put_files(vec![private_file(auto_conf_path(&node.paths.data), settings)]).await
     }
@@ -245,6 +245,10 @@ impl WalArchiver for Postgres {
             .map_err(sql("reading how far the WAL was replayed"))?;
         let reported = reported.map(|seconds| Time((seconds * 1e6).round() as i64));
         let last = reported.max(recovery_target::take_target_time(node).await?);
+        let mut is_reached = last.is_none_or(|last| last <= goal.until);
+        if let Some(stop) = &goal.stop {
+            is_reached = replay_stop::finish(node, &session, stop).await?;
+        }
         let mut detail = match last {
             Some(last) => format!("replayed to {goal}: the last transaction is from {last}"),
             None => format!("replayed to {goal}: no transaction finished since the backup"),
@@ -252,11 +256,15 @@ impl WalArchiver for Postgres {
         for note in unfinished_drops::take_back(node, &session).await? {
             detail += &format!("; {note}");
         }
-        Ok(Check::new("replay", last.is_none_or(|last| last <= goal.until), detail))
+        Ok(Check::new("replay", is_reached, detail))
     }
 
     async fn find_replay_error(&self, node: &Node, log: &[String]) -> Option<Error> {
         replay_failure::find(node, log).await
+    }
+
+    fn changes(&self) -> Option<&dyn ChangeLog> {
+        Some(self)
     }
 }
 

@@ -5,7 +5,7 @@
 //! and `pg_restore` copy that schema into the cluster, and one transaction then moves the table to
 //! its final schema.
 //!
-//! [`missing_rows`] adds rows to live tables instead.
+//! [`missing_rows`] adds rows to live tables instead, and [`undo`] reverts those of one change.
 
 mod browse;
 mod catalogue;
@@ -22,6 +22,7 @@ mod readers;
 mod rows;
 mod staging;
 mod transfer;
+pub(crate) mod undo;
 mod unlink;
 mod whole_database;
 

@@ -42,7 +42,8 @@ pub(super) async fn violations(
             {
                 continue;
             }
-            let found = count(writer, name, &conflicts_query(table, key, &rows)).await?;
+            let query = conflicts_query(&table.live.quoted_name(), &table.live.key, key, &rows);
+            let found = count(writer, name, &query).await?;
             problems.extend((found > 0).then(|| conflicts(name, found, &key.name)));
         }
         for key in &table.live.foreign_keys {
@@ -62,9 +63,14 @@ async fn count(writer: &Session, table: &str, query: &str) -> Result<u64> {
     Ok(rows.unsigned_abs())
 }
 
-/// Counts the `rows` for which a live row with another key has the same values. Two rows with the
-/// same key are found when the inserted rows are compared with the backup.
-fn conflicts_query(table: &StagedTable, key: &UniqueKey, rows: &str) -> String {
+/// Counts the `rows` for which a row of `live` with another `row_key` has the same values of `key`.
+/// Two rows with the same `row_key` are found when the written rows are read back.
+pub(crate) fn conflicts_query(
+    live: &str,
+    row_key: &UniqueKey,
+    key: &UniqueKey,
+    rows: &str,
+) -> String {
     let mut columns = vec![];
     let mut conditions = vec![];
     for (index, (expression, operator)) in key.expressions.iter().zip(&key.operators).enumerate() {
@@ -77,7 +83,7 @@ fn conflicts_query(table: &StagedTable, key: &UniqueKey, rows: &str) -> String {
         });
     }
     let mut same_row = vec![];
-    let key_columns = table.live.key_columns.iter().zip(&table.live.key.operators);
+    let key_columns = row_key.columns.iter().flatten().zip(&row_key.operators);
     for (index, (column, operator)) in key_columns.enumerate() {
         columns.push(format!("{} AS k{index}", ident(column)));
         same_row.push(format!("l.k{index} {operator} m.k{index}"));
@@ -88,7 +94,7 @@ fn conflicts_query(table: &StagedTable, key: &UniqueKey, rows: &str) -> String {
     format!(
         "SELECT pg_catalog.count(*) FROM {} m WHERE EXISTS (SELECT FROM {} l WHERE {} AND NOT ({}) OFFSET 0)",
         values(rows),
-        values(&table.live.quoted_name()),
+        values(live),
         conditions.join(" AND "),
         same_row.join(" AND ")
     )

@@ -83,8 +83,8 @@ WHERE k.contype = 'f'
 ORDER BY 1";
 
 /// A unique index or an exclusion constraint.
-#[derive(Clone)]
-pub(super) struct UniqueKey {
+#[derive(Clone, PartialEq)]
+pub(crate) struct UniqueKey {
     pub name: String,
     pub is_primary: bool,
     /// Whether the server checks it with a trigger.
@@ -144,7 +144,7 @@ async fn read(admin: &Session, query: &str, table: u32) -> Result<Vec<Row>> {
     admin.query(&query, &[&table]).await.map_err(sql(ACTION))
 }
 
-pub(super) async fn unique_keys(admin: &Session, table: u32) -> Result<Vec<UniqueKey>> {
+pub(crate) async fn unique_keys(admin: &Session, table: u32) -> Result<Vec<UniqueKey>> {
     let key = |row: &Row| {
         Ok(UniqueKey {
             name: row.cell(0)?,

@@ -6,13 +6,13 @@
 //! the [`constraints`] are checked here after all tables have their rows. The order of the tables,
 //! cycles and self-references therefore do not matter.
 
-mod constraints;
+pub(super) mod constraints;
 mod driver;
-mod keys;
+pub(super) mod keys;
 mod parents;
-mod sequences;
-mod staged;
-mod table;
+pub(super) mod sequences;
+pub(super) mod staged;
+pub(super) mod table;
 
 use crate::connect::{server_message, sql};
 use mainstay_engine_support::tables::missing_rows::{rows_busy, rows_do_not_fit};

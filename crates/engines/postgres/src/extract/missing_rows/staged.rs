@@ -49,7 +49,7 @@ pub(super) struct StagedTable {
 }
 
 /// Returns an expression for a value as its type prints it. A cast to `text` may print less.
-pub(super) fn printed(value: &str) -> String {
+pub(crate) fn printed(value: &str) -> String {
     format!(
         "(CASE WHEN pg_catalog.num_nulls({value}) = 0 THEN pg_catalog.format('%s', {value}) END COLLATE \"C\")"
     )

@@ -56,7 +56,8 @@ SELECT
 FROM pg_class c
 WHERE c.oid = $1";
 
-pub(super) struct Column {
+#[derive(PartialEq)]
+pub(crate) struct Column {
     pub name: String,
     pub number: i16,
     /// The type, as SQL.
@@ -68,7 +69,7 @@ pub(super) struct Column {
     pub is_numbered: bool,
 }
 
-pub(super) async fn read_columns(admin: &Session, table: u32) -> Result<Vec<Column>> {
+pub(crate) async fn read_columns(admin: &Session, table: u32) -> Result<Vec<Column>> {
     let column = |row: &Row| {
         Ok(Column {
             name: row.cell(0)?,
