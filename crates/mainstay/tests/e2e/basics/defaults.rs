@@ -1,7 +1,7 @@
 //! What a cluster gets without any option, and that it is enough to get data back.
 
 use crate::support::{Mainstay, cloud::http, lose_data_dir};
-use mainstay_testkit::{saw, until};
+use mainstay_testkit::{saw, until, until_within};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -155,11 +155,10 @@ fn adding_the_first_offsite_storage_is_enough_to_survive_the_machine() {
     });
     m.redis("cache", &["rpush", "archived", "only in the WAL archive"]);
     let written_at = jiff::Timestamp::now();
-    until("the last write is off-site", || {
-        let offsite = saw(m.cli(&["cluster", "show", "cache"])["offsite"].clone());
-        offsite["to"]
-            .as_str()
-            .is_some_and(|to| to.parse::<jiff::Timestamp>().unwrap() >= written_at)
+    until_within(Duration::from_secs(40), "the last write is off-site", || {
+        let window = saw(m.cli(&["cluster", "pitr", "show", "cache"]));
+        let to = window["storages"][1]["to"].as_str();
+        to.is_some_and(|to| to.parse::<jiff::Timestamp>().unwrap() >= written_at)
     });
     m.cli(&["backup", "control-plane", "--now"]);
 

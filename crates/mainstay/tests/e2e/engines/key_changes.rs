@@ -19,6 +19,7 @@ use std::{
 };
 
 const DATABASES: usize = 16;
+const UNDOS_AT_ONCE: usize = 4;
 /// Longer than the pause that ends a burst of deletions.
 const PAUSE: Duration = Duration::from_millis(1700);
 const PREFIX: &str = "old:";
@@ -111,7 +112,11 @@ fn write_all(m: &Mainstay, cluster: &str, seeds: &mut [Seed], has_backup: bool) 
         }
         let backup = has_backup.then(|| m.try_cli(&["backup", "create", cluster]));
         is_backing_up.store(false, Ordering::Relaxed);
-        assert!(backup.as_ref().is_none_or(|backup| backup.code == 0), "{backup:?}");
+        if let Some(backup) = backup {
+            // Without a position in the archive, restores would use an older backup.
+            let position = backup.json()["position"].to_string();
+            assert_eq!(position.split('-').count(), 3, "{backup:?}");
+        }
     });
 }
 
@@ -181,8 +186,13 @@ fn run_seeds(m: &Mainstay, cluster: &str, count: usize) {
 
     let chosen = seeds[0].random.random_range(0..listed.len());
     check_restore(m, &listed[chosen], &seeds, chosen);
-    for (change, seeds) in listed.iter().zip(seeds.chunks_mut(count / listed.len())) {
-        check_undo(m, change, seeds);
+    let mut undos = Vec::from_iter(listed.iter().zip(seeds.chunks_mut(count / listed.len())));
+    for undos in undos.chunks_mut(UNDOS_AT_ONCE) {
+        scope(|scope| {
+            for (change, seeds) in undos {
+                scope.spawn(move || check_undo(m, change, seeds));
+            }
+        });
     }
     assert_eq!(changes(m, cluster, 0).len(), listed.len(), "an undo deletes no keys");
     run_when_unlocked(m, &["cluster", "delete", cluster, "--skip-final-backup", "--yes"]);
@@ -237,10 +247,11 @@ fn an_undo_that_is_killed_brings_each_key_back_once() {
 #[test]
 fn an_undo_overwrites_and_evicts_nothing() {
     let m = start();
+    // The replication backlog takes 16 MB, and each `fill` 10 MB.
     create_cache(
         &m,
         "cache",
-        &["--set", "maxmemory=20MB", "--set", "maxmemory-policy=allkeys-lru"],
+        &["--set", "maxmemory=36MB", "--set", "maxmemory-policy=allkeys-lru"],
     );
     let run = |command: &str| m.redis("cache", &Vec::from_iter(command.split(' ')));
     let fill = |name: &str, expiry: &str| {
@@ -255,7 +266,7 @@ fn an_undo_overwrites_and_evicts_nothing() {
     fill("first", "9000000");
     run("rpush jobs old");
     run("set brief 1 px 300");
-    run("flushdb");
+    run("flushdb sync");
     fill("second", "9000000");
     run("rpush jobs new");
     run("set taken:jobs 1");
@@ -268,7 +279,7 @@ fn an_undo_overwrites_and_evicts_nothing() {
         assert!(refused.code != 0 && refused.err.contains(reason), "{refused:?}");
         assert_eq!(run("dbsize"), keys);
     }
-    run_when_unlocked(&m, &["cluster", "settings", "cache", "--set", "maxmemory=60MB"]);
+    run_when_unlocked(&m, &["cluster", "settings", "cache", "--set", "maxmemory=80MB"]);
     let result = m.cli(&[&undo[..], &["old:"]].concat());
     assert_eq!(result["kept_rows"][0]["key"], "jobs", "{result}");
     let after = ["lpop jobs", "lpop old:jobs", "exists brief first1 first1000 second1"].map(run);

@@ -186,7 +186,7 @@ fn a_cluster_with_shards_claims_no_window() {
     let convert = ["cluster", "shards", "cache", "--set", "2"];
     let warnings = m.cli(&[&convert[..], &["--dry-run"]].concat())["warnings"].to_string();
     assert!(warnings.contains("point-in-time recovery is turned off"), "{warnings}");
-    run_when_unlocked(&m, &convert);
+    run_when_unlocked(&m, &[&convert[..], &["--yes"]].concat());
     assert_off("cache");
     let now = jiff::Timestamp::now().to_string();
     let refused = m.try_cli(&["restore", "plan", "--until", &now, "--to", "cache"]);

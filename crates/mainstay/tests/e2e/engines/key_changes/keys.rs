@@ -60,12 +60,15 @@ pub fn write(connection: &mut Connection, random: &mut StdRng, count: usize, is_
         if random.random_bool(0.2) {
             commands.atomic().cmd("INCR").arg("transactions");
         }
+        // No set or hash gets its old content again, which an undo may count as kept or unchanged.
         match kind {
             "string" => commands.cmd("APPEND").arg(&key).arg(&value),
             "counter" => commands.cmd("INCRBYFLOAT").arg(&key).arg(0.5),
             "list" => commands.cmd("RPUSH").arg(&key).arg(&[&value, "job"]).cmd("LPOP").arg(&key),
-            "set" => commands.cmd("SADD").arg(&key).arg(&[&value, "a", "b"]).cmd("SPOP").arg(&key),
-            "hash" => commands.cmd("HINCRBY").arg(&key).arg(&value[..1]).arg(3),
+            "set" => commands.cmd("SPOP").arg(&key).cmd("SADD").arg(&key).arg(&[&value, "a", "b"]),
+            "hash" => {
+                commands.cmd("HINCRBY").arg(&key).arg(&value[..1]).arg(random.random::<u32>())
+            }
             "zset" => commands.cmd("ZINCRBY").arg(&key).arg(1.5).arg(&value[..1]),
             _ => commands.cmd("XADD").arg(&key).arg("*").arg("field").arg(&value),
         };
