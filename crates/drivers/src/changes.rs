@@ -41,6 +41,16 @@ impl ListedChanges {
         text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
     }
 
+    /// Drops the changes for which `room`, a number of effects, is too small. The list then counts
+    /// as incomplete, and only a search finds them.
+    pub fn fit_into(&mut self, room: &mut usize) {
+        let count = self.notable.len();
+        self.notable.retain(|change| {
+            room.checked_sub(change.effects.len().max(1)).map(|left| *room = left).is_some()
+        });
+        self.is_complete &= self.notable.len() == count;
+    }
+
     pub fn write(&self, metadata: &mut BackupMetadata) -> Result<()> {
         let text = serde_json::to_string(self).map_err(Error::internal)?;
         metadata.names.insert(KEY_CHANGES.into(), text);
@@ -114,7 +124,7 @@ pub trait ChangeLog: Send + Sync {
     ) -> Result<UndoCounts>;
 
     /// Reverts the saved rows, and writes the [`KEPT_FILE`]. Clients see nothing of it until the
-    /// returned transaction is committed. An interrupted call has committed or rolled back before
+    /// returned transaction is committed, which may add to that file. An interrupted call has committed or rolled back before
     /// this one compares.
     async fn undo(
         &self,

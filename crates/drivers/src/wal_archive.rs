@@ -106,12 +106,22 @@ pub async fn scan_wal_parts(
         describe_parts(storage, third, cluster),
         describe_parts(storage, fourth, cluster),
     )?;
-    let found = [quarters.0, quarters.1, quarters.2, quarters.3].into_iter().flatten().collect();
+    let mut found = [quarters.0, quarters.1, quarters.2, quarters.3].concat();
+    limit_changes(&mut found);
     let damage_reports = parts
         .iter()
         .filter_map(|part| Some((part.label.created_at, damaged.get(&part.id)?.clone())))
         .collect();
     Ok((found, damage_reports))
+}
+
+/// Keeps only as many of the newest notable changes as fit into one reply of an agent.
+pub fn limit_changes(parts: &mut [DiscoveredWalPart]) {
+    const MAX_EFFECTS: usize = 8000;
+    let mut room = MAX_EFFECTS;
+    let mut newest_first = Vec::from_iter(parts);
+    newest_first.sort_by_key(|part| std::cmp::Reverse(part.until));
+    newest_first.into_iter().for_each(|part| part.changes.fit_into(&mut room));
 }
 
 /// Reads the metadata of these parts one after the other, and skips the invalid ones.
@@ -287,7 +297,10 @@ pub struct WalSegment {
 mod tests {
     use super::*;
     use crate::storage::SnapshotLabel;
-    use mainstay_model::backup::BackupMetadata;
+    use mainstay_model::{
+        backup::BackupMetadata,
+        change::{Change, Effect, EffectKind},
+    };
 
     #[test]
     fn a_part_is_believed_when_it_says_all_of_itself_and_nothing_else() {
@@ -328,6 +341,22 @@ mod tests {
             (found.from, found.to, found.segments, found.bytes, found.chain),
             (16, 48, 2, 32, line)
         );
+        let change = |effects: usize| Change {
+            at: Time(1),
+            position: 1,
+            transaction: String::new(),
+            effects: vec![Effect::new(EffectKind::Dropped, None, None); effects],
+            is_incomplete: false,
+        };
+        let mut parts =
+            [(1, 5000), (3, 5000), (2, 3000)].map(|(until, effects)| DiscoveredWalPart {
+                until: Time(until),
+                changes: ListedChanges { notable: vec![change(effects)], is_complete: true },
+                ..said(&|_| {}).unwrap()
+            });
+        limit_changes(&mut parts);
+        let kept = parts.map(|part| (part.changes.notable.len(), part.changes.is_complete));
+        assert_eq!(kept, [(0, false), (1, true), (1, true)]);
         let lies: [&dyn Fn(&mut SnapshotDescription); 6] = [
             &|d| d.label.cluster = ClusterId::new(),
             &|d| d.label.kind = "manual".into(),

@@ -9,8 +9,8 @@ use utoipa::ToSchema;
 pub const ID_PREFIX: &str = "ch_";
 /// A change that updates or deletes this many rows is notable.
 const MANY_ROWS: u64 = 100;
-/// So is one that updates or deletes half of a table, and at least this many rows.
-const FEW_ROWS: u64 = 3;
+/// So is one that updates or deletes at least this many rows, and one in so many of a table.
+const LARGE_SHARES: [(u64, u64); 2] = [(10, 10), (3, 2)];
 
 /// What a change did to a table or database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -144,7 +144,10 @@ impl Change {
     pub fn is_notable(&self) -> bool {
         let is_large_share = |effect: &Effect| {
             let rows = effect.overwritten_rows();
-            rows >= FEW_ROWS && effect.estimated_total.is_some_and(|total| rows * 2 >= total)
+            let Some(total) = effect.estimated_total else { return false };
+            LARGE_SHARES
+                .iter()
+                .any(|(least, one_in)| rows >= *least && rows >= total.div_ceil(*one_in))
         };
         self.weight() >= MANY_ROWS || self.effects.iter().any(is_large_share)
     }
@@ -308,6 +311,8 @@ mod tests {
             (Emptied, None, None, true),
             (Updated, Some(100), Some(1_000_000), true),
             (Deleted, Some(99), Some(1_000_000), false),
+            (Deleted, Some(10), Some(100), true),
+            (Deleted, Some(10), Some(101), false),
             (Updated, Some(3), Some(6), true),
             (Updated, Some(3), Some(7), false),
             (Updated, Some(2), Some(2), false),

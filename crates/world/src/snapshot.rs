@@ -103,7 +103,11 @@ impl World {
         // directory is shown.
         let is_segment =
             |path: &str| path.strip_prefix("data/logs/").is_some_and(|inside| inside.contains('/'));
-        for path in snapshot.directories.iter().filter(|d| !d.starts_with("s/") && !is_segment(d)) {
+        // The saved rows of a change are a cache, which outlasts a failure but not a restart.
+        let is_shown = |path: &&String| {
+            !path.starts_with("s/") && !is_segment(path) && !path.contains("/changed-rows-")
+        };
+        for path in snapshot.directories.iter().filter(is_shown) {
             writeln!(text, "path {path}")?;
         }
         writeln!(text, "{sockets} socket directories")?;

@@ -64,6 +64,7 @@ impl Agent {
                 Err(e) => return Err(e),
             }
         }
+        mainstay_drivers::wal_archive::limit_changes(&mut wal_parts);
         Ok((backups, wal_parts))
     }
 

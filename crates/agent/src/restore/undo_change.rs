@@ -23,6 +23,7 @@ use mainstay_rpc::verbs::{
     SaveChangedRows, UndoChange,
 };
 use std::{
+    collections::BTreeMap,
     io::{BufRead, BufReader, Seek, SeekFrom},
     path::{Path, PathBuf},
     time::Duration,
@@ -198,12 +199,23 @@ impl Agent {
         &self,
         verb: CommitUndo,
         context: &CallContext,
-    ) -> Result<bool> {
+    ) -> Result<Option<BTreeMap<String, u64>>> {
         let Some(transaction) = self.transactions.take(&transaction_key(&verb.target, &verb.spec))
         else {
-            return Ok(false);
+            return Ok(None);
         };
-        with_heartbeat(&context.progress, "committing", transaction.commit()).await.map(|()| true)
+        let _lock = self.locks.acquire(dir_name(&verb.id)?, &context.progress).await?;
+        let Some(dir) = self.saved_rows(&verb.target, &verb.id)? else { return Ok(None) };
+        let kept_file = dir.join(KEPT_FILE);
+        let mut offset = Some(files::metadata(&kept_file).map_or(0, |file| file.len()));
+        with_heartbeat(&context.progress, "committing", transaction.commit()).await?;
+        let mut kept = BTreeMap::new();
+        while let Some(start) = offset.filter(|_| files::is_file(&kept_file)) {
+            let page = read_page(&kept_file, start, usize::MAX)?;
+            page.rows.into_iter().for_each(|row| *kept.entry(row.table).or_default() += 1);
+            offset = page.next;
+        }
+        Ok(Some(kept))
     }
 
     pub(crate) async fn end_undo(&self, verb: EndUndo, context: &CallContext) -> Result<Done> {

@@ -47,6 +47,9 @@ use std::{
 pub(crate) const WAL_START: u64 = 0;
 pub(crate) const WAL_END: u64 = u64::MAX;
 
+/// The metadata of a part has this many effects of notable changes at most.
+const MAX_LISTED_EFFECTS: usize = 3000;
+
 /// Returns the ID of the instance that receives the WAL of a cluster.
 pub(crate) fn receiver_id(cluster: &ClusterId) -> InstanceId {
     InstanceId(format!("{cluster}.log"))
@@ -418,7 +421,10 @@ impl SpoolSource {
     ) -> Result<()> {
         self.bytes += all.len() as u64;
         self.changes = all;
-        ListedChanges { notable, is_complete }.write(&mut self.metadata)
+        let mut listed = ListedChanges { notable, is_complete };
+        let mut room = MAX_LISTED_EFFECTS;
+        listed.fit_into(&mut room);
+        listed.write(&mut self.metadata)
     }
 }
 

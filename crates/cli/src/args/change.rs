@@ -17,7 +17,7 @@ A change is one committed transaction. With Valkey and Redis, it is FLUSHALL, FL
 Changes are read from the archive of point-in-time recovery, about ten seconds after their commit.
 
 Without options, only notable changes are listed: those that drop or empty something, or that update or delete
-100 rows or half of a table. --table, --since and --until search all changes, also of one row.
+100 rows or a large share of a table. --table, --since and --until search all changes, also of one row.
 
 Examples:
   mainstay change list shop

@@ -7,6 +7,7 @@ use mainstay_model::{
     change::{Change, ChangeFilter, ChangedRow, UndoCounts},
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A page of the sample or of the kept rows of a change.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -31,8 +32,9 @@ verbs! {
     /// Reverts the saved rows in `target`, and keeps the transaction open for a short time. With
     /// `count_only`, it only compares them.
     UndoChange { target: NodePlan, id: String, spec: UndoSpec, count_only: bool } -> UndoCounts where on target.id;
-    /// Commits the transaction of `UndoChange`. Returns false if there is none any more.
-    CommitUndo { target: NodePlan, spec: UndoSpec } -> bool where on target.id;
+    /// Commits the transaction of `UndoChange`. Returns `None` if there is none any more, and
+    /// otherwise how many more keys were kept in each database, as clients wrote them meanwhile.
+    CommitUndo { target: NodePlan, id: String, spec: UndoSpec } -> Option<BTreeMap<String, u64>> where on target.id;
     /// Rolls back the transaction of `UndoChange` if it is open, and removes what is left.
     EndUndo { target: NodePlan, spec: UndoSpec } -> Done where on target.id;
 }

@@ -70,8 +70,11 @@ impl Extractor for FakeEngine {
         if found.is_empty() {
             return Err(Error::not_found("row", prefix(spec)));
         }
+        // The log still has the rows of a dropped table, so their copies need other names.
+        let is_dropped = read_log(&target.paths.data).contains(&format!("drop {}", prefix(spec)));
+        let name = spec.rename.clone().or(is_dropped.then(|| format!("undo {}", prefix(spec))));
         let renamed = |row: &String| {
-            spec.rename.as_ref().map_or(row.clone(), |new| row.replacen(prefix(spec), new, 1))
+            name.as_ref().map_or(row.clone(), |new| row.replacen(prefix(spec), new, 1))
         };
         let staged = Staged { rows: found.iter().map(renamed).collect(), is_published: false };
         self.change(&target.paths.data, |db| {

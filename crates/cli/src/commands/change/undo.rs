@@ -55,10 +55,24 @@ pub(super) async fn run(session: &Session, args: Undo) -> Outcome<()> {
         )),
         _ => {}
     }
-    if kept > 0 && report.noun == "key" && args.old_prefix.is_none() {
-        note("with --old-prefix PREFIX, the old values of the keys that stay get other names");
-    }
+    advise_on_old_values(&report, &args);
     Ok(())
+}
+
+/// Says how to get the old values of the keys that stay.
+fn advise_on_old_values(report: &Report, args: &Undo) {
+    if report.total(|table| table.kept) == 0 || report.noun != "key" || args.old_prefix.is_some() {
+        return;
+    }
+    let ChangeUndone { change, undone, .. } = &report.result;
+    note(if *undone && report.written() > 0 {
+        format!(
+            "for the old values of the kept keys: mainstay restore run --before {change} --new NAME"
+        )
+    } else {
+        "to also get the old values of the kept keys, under other names, add --old-prefix old:"
+            .into()
+    });
 }
 
 async fn ask_and_undo(session: &Session, args: &Undo) -> Outcome<Report> {
@@ -89,6 +103,7 @@ async fn ask_and_undo(session: &Session, args: &Undo) -> Outcome<Report> {
                 return Ok(counted);
             }
             counted.to_text().lines().for_each(note);
+            advise_on_old_values(&counted, args);
         }
         if !ask_yes_no("Undo?").await? {
             return Err(Failure::usage(

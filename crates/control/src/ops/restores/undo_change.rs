@@ -140,20 +140,31 @@ async fn compare(cx: &StepContext<App>, state: &State) -> Result<UndoCounts> {
 /// Commits the open transaction. If that is gone, as after a crash, it was either committed or
 /// rolled back. A second comparison shows which: it finds nothing to write, or writes it again.
 async fn commit(cx: &StepContext<App>, state: &mut State) -> Result<()> {
-    let commit = CommitUndo { target: primary_plan(cx, state).await?, spec: state.spec.clone() };
-    if call_agent(cx, commit.clone()).await? {
-        return Ok(());
+    // After a failover, the rows are read again on the new primary's host.
+    let topology = topology::load(&cx.app, &state.source.change.cluster).await?;
+    state.source.host.clone_from(&topology.primary()?.host);
+    let id = state.source.change.id.clone();
+    let commit = CommitUndo { target: topology.primary_plan()?, id, spec: state.spec.clone() };
+    let mut kept = call_agent(cx, commit.clone()).await?;
+    if kept.is_none() {
+        let again = compare(cx, state).await?;
+        kept = call_agent(cx, commit).await?;
+        if kept.is_some() && again.written() > 0 && again.tables != state.counts.tables {
+            state.counts = again;
+            let note = "an earlier attempt was interrupted at its commit; what it may have undone \
+                        is counted as unchanged";
+            state.counts.notes.push(note.into());
+        }
     }
-    let again = compare(cx, state).await?;
-    if !call_agent(cx, commit).await? {
-        let reason = "the transaction of the undo was rolled back before its commit";
-        return Err(Error::unavailable(ErrorCode::Interrupted, reason));
-    }
-    if again.written() > 0 && again.tables != state.counts.tables {
-        state.counts = again;
-        let note = "an earlier attempt was interrupted at its commit; what it may have undone is \
-                    counted as unchanged";
-        state.counts.notes.push(note.into());
+    let reason = "the transaction of the undo was rolled back before its commit";
+    let kept = kept.ok_or_else(|| Error::unavailable(ErrorCode::Interrupted, reason))?;
+    for table in &mut state.counts.tables {
+        let taken = kept.get(&table.name).copied().unwrap_or(0);
+        table.kept += taken;
+        // An old value that gets a prefix counts as restored.
+        if state.spec.old_prefix.is_none() {
+            table.restored = table.restored.saturating_sub(taken);
+        }
     }
     Ok(())
 }

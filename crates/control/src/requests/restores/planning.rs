@@ -129,9 +129,11 @@ pub async fn plan(
             &planned.backup.cluster,
         )
         .await?;
-        planned.plan.warn_all(
-            inventory.newer_data_warning(planned.plan.recovery_point, &planned.backup.cluster_name),
-        );
+        // Newer data would have the change that this restore leaves out on purpose.
+        let at = planned.plan.recovery_point;
+        if services::backups::changes::just_after(app, at).await?.is_empty() {
+            planned.plan.warn_all(inventory.newer_data_warning(at, &planned.backup.cluster_name));
+        }
         planned.plan.warn_all(inventory.replaced_data_warning(&planned.backup));
         planned.plan.warn_all(inventory.missing_messages_warning(&planned.backup));
     }

@@ -125,12 +125,14 @@ fn check_request(
 }
 
 async fn require_not_undone(app: &App, cluster: &Cluster, stored: &StoredChange) -> Result<()> {
-    let refuse = |state: &str, operation: String| {
-        let why = format!("change {} {state} by operation {operation}", stored.id);
-        Err(Error::conflict(ErrorCode::AlreadyUndone, why).with_operation(operation))
+    let refusal = |state: &str| {
+        Error::conflict(ErrorCode::AlreadyUndone, format!("change {} {state}", stored.id))
     };
     if let Some(operation) = &stored.undone_by {
-        return refuse("was undone already", operation.to_string());
+        let hint = "that undo is listed as a change too, and can be undone";
+        return Err(
+            refusal(&format!("was undone already, by operation {operation}")).with_hint(hint)
+        );
     }
     let active = OperationFilter {
         cluster_key: Some(cluster.id.to_string()),
@@ -141,7 +143,7 @@ async fn require_not_undone(app: &App, cluster: &Cluster, stored: &StoredChange)
         if [UndoChange::KIND, UndoDrop::KIND].contains(&operation.kind.as_str()) {
             let state = app.runner.state(&operation.id).await?;
             if state["source"]["change"]["id"] == stored.id && state["count_only"] != true {
-                return refuse("is being undone", operation.id.to_string());
+                return Err(refusal("is being undone").with_operation(operation.id.to_string()));
             }
         }
     }

@@ -51,7 +51,7 @@ impl Scenario for Undo {
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let rows = world.rows(&topology(app, "shop").await?.primary()?.id);
-        let added = rows.iter().filter(|row| ["k1", "undo k"].contains(&row.as_str())).count() - 1;
+        let added = rows.iter().filter(|row| row.starts_with("undo k")).count();
         let is_marked = list(app, &[]).await?.items[0].undone_by.is_some();
         if added == usize::from(succeeded) && is_marked == succeeded {
             Ok(())

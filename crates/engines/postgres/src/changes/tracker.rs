@@ -16,7 +16,7 @@ use super::{
 };
 use mainstay_drivers::Result;
 use mainstay_model::{
-    Time,
+    Error, ErrorCode, Time,
     change::{Change, Effect},
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -72,6 +72,12 @@ impl Tracker {
 
     /// Returns the change that the record commits, if it has any effect that is listed.
     pub fn read(&mut self, record: &Record) -> Result<Option<Change>> {
+        // The state is saved in each round, so it must not grow with a loop of subtransactions.
+        const MAX_OPEN_COUNTS: usize = 500_000;
+        if self.counts.0.len() + self.edits.len() > MAX_OPEN_COUNTS {
+            let reason = "open transactions have too many subtransactions to count their rows";
+            return Err(Error::failed(ErrorCode::LogUnreadable, reason));
+        }
         if !matches!(record.kind, Kind::Commit | Kind::Abort) {
             return self.note(record).map(|()| None).ok_or_else(|| damaged(record.lsn));
         }

@@ -20,7 +20,7 @@ use mainstay_drivers::{
 use mainstay_engine_support::undo::{RowList, literal};
 use mainstay_model::{
     Error, ErrorCode,
-    change::{UndoCounts, UndoneRows, count},
+    change::{EffectKind, UndoCounts, UndoneRows, count},
 };
 use redis::{cmd, pipe};
 use std::{
@@ -155,6 +155,11 @@ async fn run_pass(
     counts.tables.retain(|rows| rows.restored + rows.unchanged + rows.kept > 0);
     if pass.expired > 0 {
         counts.notes.push(format!("{} expired since the change", count(pass.expired, "key")));
+    }
+    if spec.change.effects.iter().any(|effect| effect.kind == EffectKind::Deleted) {
+        let note = "keys come back as they were before the first deletion; writes to them during \
+                    the burst do not";
+        counts.notes.push(note.into());
     }
     let kept = counts.tables.iter().map(|rows| rows.kept).sum();
     if let Some(prefix) = spec.old_prefix.as_ref().filter(|_| kept > 0) {

@@ -1,7 +1,8 @@
 //! Applies the rule to all saved rows, in batches.
 //!
 //! Foreign keys are checked after all writes, so the order of the tables and cycles do not matter.
-//! If a written row breaks one, the transaction begins again, and leaves that row as it is.
+//! If a written row breaks one, the transaction begins again, and leaves that row as it is. The same
+//! happens if a row with a changed key was deleted, and could not be inserted under its former key.
 
 use super::{
     cannot_undo,
@@ -38,8 +39,15 @@ pub async fn count(
 ) -> Result<UndoCounts> {
     let tables = saved_tables(dir)?;
     let keys = live.open(&tables).await?;
-    let context = Context { tables, keys, dir, progress, is_writing: false };
-    Attempt::run(&context, live, &Excluded::default()).await?.finish()
+    let hasher = RandomState::new();
+    let context = Context { tables, keys, dir, progress, hasher, is_writing: false };
+    let mut excluded = Excluded::default();
+    let mut attempt = Attempt::run(&context, live, &excluded).await?;
+    if attempt.exclude_moved(&mut excluded) {
+        drop(attempt);
+        attempt = Attempt::run(&context, live, &excluded).await?;
+    }
+    attempt.finish()
 }
 
 /// Reverts the saved rows, and leaves the transaction open.
@@ -50,12 +58,14 @@ pub async fn revert(
 ) -> Result<UndoCounts> {
     let tables = saved_tables(dir)?;
     let keys = live.open(&tables).await?;
-    let context = Context { tables, keys, dir, progress, is_writing: true };
+    let hasher = RandomState::new();
+    let context = Context { tables, keys, dir, progress, hasher, is_writing: true };
     let mut excluded = Excluded::default();
     for _ in 0..MAX_ATTEMPTS {
         live.begin().await?;
         let mut attempt = Attempt::run(&context, live, &excluded).await?;
-        if !attempt.exclude_violations(live, &mut excluded).await? {
+        let has_moved = attempt.exclude_moved(&mut excluded);
+        if !attempt.exclude_violations(live, &mut excluded).await? && !has_moved {
             live.finish().await?;
             return attempt.finish();
         }
@@ -68,10 +78,19 @@ struct Context<'a> {
     keys: Vec<ForeignKey>,
     dir: &'a Path,
     progress: &'a Progress,
+    hasher: RandomState,
     is_writing: bool,
 }
 
 impl Context<'_> {
+    /// Hashes a row's values apart from its key, by which it is recognised under another key.
+    /// Returns `None` if the table has no such columns.
+    fn content_hash(&self, table: usize, row: &Row) -> Option<u64> {
+        let key = &self.tables[table].key;
+        let others = row.iter().enumerate().filter(|(index, _)| !key.contains(index));
+        (row.len() > key.len()).then(|| self.hasher.hash_one((table, Vec::from_iter(others))))
+    }
+
     /// The file with the values that have to be checked for one foreign key.
     fn suspects_path(&self, key: usize) -> PathBuf {
         self.dir.join(format!("suspects.{key}"))
@@ -84,6 +103,8 @@ struct Excluded {
     reasons: Vec<Reason>,
     /// The index of each row's reason plus 1, by the row's number.
     rows: Vec<u16>,
+    /// The content of the deleted rows that do not come back. An inserted row with it stays.
+    lost: HashSet<u64>,
 }
 
 impl Excluded {
@@ -143,7 +164,8 @@ struct Attempt<'a> {
     suspects: Vec<RowFile>,
     /// The hashes of the keys by which a child would get a new row in place of its deleted parent.
     replaced_parents: HashSet<u64>,
-    hasher: RandomState,
+    /// The content of the deleted rows that do not come back, in tables with deleted inserts.
+    lost: HashSet<u64>,
     /// The single rows that a constraint has refused, each with its name.
     refused: Vec<(Statement, String)>,
 }
@@ -162,7 +184,7 @@ impl<'a> Attempt<'a> {
             kept: RowList::create(&context.dir.join(KEPT_FILE))?,
             suspects: suspects.collect::<Result<_>>()?,
             replaced_parents: HashSet::new(),
-            hasher: RandomState::new(),
+            lost: HashSet::new(),
             refused: vec![],
         };
         let mut number = 0;
@@ -200,11 +222,19 @@ impl<'a> Attempt<'a> {
         excluded: &Excluded,
     ) -> Result<Vec<Statement>> {
         let mut by_columns: BTreeMap<Vec<usize>, Vec<Item>> = BTreeMap::new();
+        let context = self.context;
+        let is_moved = |item: &Item| {
+            let hash = || context.content_hash(table, item.change.row());
+            !excluded.lost.is_empty() && hash().is_some_and(|hash| excluded.lost.contains(&hash))
+        };
         for item in items {
             match (item.change.decide(item.now.as_ref()), excluded.get(item.number)) {
                 (Decision::Nothing, _) => self.counts[table].unchanged += 1,
                 (Decision::Keep(reason), _) => self.keep(table, &item, &reason)?,
                 (_, Some(reason)) => self.keep(table, &item, reason)?,
+                (Decision::Delete, _) if is_moved(&item) => {
+                    self.keep(table, &item, &Reason::KeepsNewKey)?;
+                }
                 (Decision::Update(columns), _) => by_columns.entry(columns).or_default().push(item),
                 (Decision::Insert | Decision::Delete, _) => {
                     by_columns.entry(vec![]).or_default().push(item);
@@ -217,11 +247,14 @@ impl<'a> Attempt<'a> {
 
     fn keep(&mut self, table: usize, item: &Item, reason: &Reason) -> Result<()> {
         self.counts[table].kept += 1;
+        if let (RowChange::Deleted(row), 1..) = (&item.change, self.counts[table].removed) {
+            self.lost.extend(self.context.content_hash(table, row));
+        }
         if *reason == Reason::HasSuccessor {
             for (index, key) in self.context.keys.iter().enumerate() {
                 if let Some((_, columns)) = key.parent.as_ref().filter(|(t, _)| *t == table) {
                     let values = select(item.change.row(), columns);
-                    self.replaced_parents.insert(self.hasher.hash_one((index, &values)));
+                    self.replaced_parents.insert(self.context.hasher.hash_one((index, &values)));
                 }
             }
         }
@@ -341,6 +374,14 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
+    /// Excludes the inserted rows that may be lost ones under another key. Returns whether there are
+    /// new lost rows.
+    fn exclude_moved(&mut self, excluded: &mut Excluded) -> bool {
+        let known = excluded.lost.len();
+        excluded.lost.extend(self.lost.drain());
+        excluded.lost.len() > known
+    }
+
     /// Excludes the written rows that break a foreign key. Returns whether there are any.
     async fn exclude_violations(
         &mut self,
@@ -359,7 +400,7 @@ impl<'a> Attempt<'a> {
                     return Err(Error::internal("not every foreign key was looked up"));
                 }
                 for ((number, side, values), is_orphan) in batch.into_iter().zip(orphans) {
-                    let hash = self.hasher.hash_one((index, &values));
+                    let hash = self.context.hasher.hash_one((index, &values));
                     let reason = match side {
                         Side::Parent if is_orphan => Reason::IsReferredTo,
                         Side::Child if is_orphan => Reason::LacksParent,

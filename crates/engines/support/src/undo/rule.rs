@@ -17,6 +17,8 @@ pub(super) enum Reason {
     ChangedSince,
     DeletedSince,
     HasSuccessor,
+    /// The change gave it another key, and it cannot get the former one back.
+    KeepsNewKey,
     /// The following three have the name of a foreign key, and the last one that of a constraint.
     IsReferredTo(String),
     LacksParent(String),
@@ -98,6 +100,7 @@ impl std::fmt::Display for Reason {
             Reason::ChangedSince => f.write_str("it was changed again"),
             Reason::DeletedSince => f.write_str("it was deleted since"),
             Reason::HasSuccessor => f.write_str("a new row has its key"),
+            Reason::KeepsNewKey => f.write_str("it cannot get its former key back"),
             Reason::IsReferredTo(key) => write!(f, "other rows refer to it (foreign key {key})"),
             Reason::LacksParent(key) => {
                 write!(f, "the row that it referred to is gone (foreign key {key})")

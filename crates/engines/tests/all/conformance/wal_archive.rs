@@ -2,6 +2,8 @@
 //! replay to a point in time.
 
 mod mysql;
+mod mysql_changes;
+mod postgres;
 
 use crate::conformance::{
     fixture::{Fixture, as_peer, chown_to, eventually, is_ready, on_every_version, on_newest},
@@ -142,7 +144,8 @@ async fn restore_to_time(
 async fn a_moment_is_replayed_and_nothing_after_it() {
     on_every_version(async |fixture| {
         let Some(archiver) = fixture.engine.capabilities().wal_archive else { return };
-        let node = fixture.primary("shop").await;
+        let mut node = fixture.primary("shop").await;
+        node.plan.archives_wal = true;
         let spool = node.paths.root.join("spool");
         fixture.create_owned_dir(&spool).await;
         ensure_archiving(fixture, archiver, &node, &spool, true).await;

@@ -99,7 +99,7 @@ impl Seed {
         for _ in 0..count {
             // The mistakes also create the IDs from 101 on.
             let id = self.random.random_range(1..=PARENTS)
-                + 100 * self.random.random_range(0..4) / 300 * 100;
+                + 100 * i64::from(self.random.random_bool(0.25));
             let line = self.random.random_range(1..7);
             let value = self.value();
             let statement = match self.random.random_range(0..9) {
@@ -137,8 +137,8 @@ impl Seed {
         };
         let parents = count(false);
         let children = count(true);
-        // InnoDB logs no cascades.
-        let cascaded = if self.engine == Engine::Postgres { children } else { 0 };
+        // MySQL logs cascades since 9.6.
+        let cascaded = if self.engine == Engine::Mariadb { 0 } else { children };
         let value = self.value();
         let kinds = if self.engine == Engine::Postgres { 8 } else { 7 };
         let (statement, effects) = match self.random.random_range(0..kinds) {
@@ -220,6 +220,16 @@ pub fn undo(before: &Rows, after: &Rows, now: &Rows) -> (Rows, u64) {
             }
         }
         let known = blocked.len();
+        // A row that cannot get its former key back stays under the new one.
+        for lost in kept.iter().filter(|key| !after.contains_key(key)) {
+            let is_moved = |key: &&Key| {
+                key.1.is_some() == lost.1.is_some()
+                    && !before.contains_key(key)
+                    && after.get(key) == before.get(lost)
+                    && now.get(key) == after.get(key)
+            };
+            blocked.extend(touched.iter().filter(is_moved));
+        }
         for child in result.keys().filter(|(_, line)| line.is_some()) {
             let parent = (child.0, None);
             let is_restored = !now.contains_key(child);
