@@ -78,6 +78,14 @@ archived_moment() {
   wait_until is_archived "$moment"
 }
 
+# Deletes half of the orders of `shop`, and sets `change` to that change's ID.
+mistake() {
+  query shop 'ALTER TABLE orders ADD PRIMARY KEY (id);'
+  archived_moment 'DELETE FROM orders WHERE id > 500;'
+  wait_until field 'it[0]' change list shop
+  change=$(field 'it[0]["id"]' change list shop)
+}
+
 is_archived() { mainstay restore plan --until "$(date -u -d "@$1" +%FT%TZ)" --to shop; }
 
 # Sets `session` to a session of `shop` that runs a long query.
