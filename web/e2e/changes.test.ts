@@ -143,7 +143,9 @@ describe('a mistake in PostgreSQL', () => {
         count(*) FILTER (WHERE name = 'renamed') FROM products`),
     ).toBe('540|60|1');
     await undo.confirm('Close');
-    await drawer().getByText('This change was undone.').waitFor();
+    await drawer()
+      .getByText(/This change was undone, except for \d+ that had to stay/)
+      .waitFor();
     expect(await drawer().getByRole('button', { name: 'Undo…' }).count()).toBe(0);
     await page.keyboard.press('Escape');
     await page.getByText('Undid a change of shop.').waitFor();

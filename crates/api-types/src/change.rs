@@ -34,6 +34,9 @@ pub struct DataChange {
     pub cannot_undo: Option<String>,
     /// ID of the operation that has undone the change. `null` if there is none.
     pub undone_by: Option<String>,
+    /// Number of rows or keys that this undo has kept as they were. `null` if there was no undo, or
+    /// its record has expired.
+    pub kept: Option<u64>,
 }
 
 /// A page of a cluster's changes.

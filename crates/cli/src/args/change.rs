@@ -17,12 +17,12 @@ A change is one committed transaction. With Valkey and Redis, it is FLUSHALL, FL
 Changes are read from the archive of point-in-time recovery, about ten seconds after their commit.
 
 Without options, only notable changes are listed: those that drop or empty something, or that update or delete
-100 rows or a large share of a table. --table, --since and --until search all changes, also of one row.
+100 rows or a large share of a table. --table, --since and --until search all transactions, also of one row.
 
 Examples:
   mainstay change list shop
-  mainstay change list shop --table products --since 'today 08:00'
-  mainstay change list shop --since 2h --notable")]
+  mainstay change list shop --table products --since 'today 08:00' --notable
+  mainstay change list shop --table customers --since 2h")]
     List(List),
     /// Show what a change did to each table, and some rows before and after it
     #[command(

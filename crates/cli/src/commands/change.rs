@@ -57,6 +57,7 @@ async fn list(session: &Session, args: List) -> Outcome<()> {
     let since = input::parse_time_or_age("--since", args.since)?;
     let until = input::parse_time_or_age("--until", args.until)?;
     let is_search = !args.notable && (args.table.is_some() || since.is_some() || until.is_some());
+    let has_table = args.table.is_some();
     let notable = args.notable.then(|| "true".to_string());
     let filters = [("table", args.table), ("since", since), ("until", until), ("notable", notable)];
     let limit = args.limit as usize;
@@ -92,6 +93,7 @@ async fn list(session: &Session, args: List) -> Outcome<()> {
     }
     match list.items.first() {
         Some(_) => note("next: mainstay change show ID --rows, or mainstay change undo ID"),
+        None if has_table => note("no change has a table of this name; check it, or omit --table"),
         None if is_search => {}
         None => note("to search small changes too, add --table NAME or --since TIME"),
     }
@@ -117,14 +119,23 @@ async fn show(session: &Session, id: &str, with_rows: bool) -> Outcome<()> {
         undo::perform(session, id, &UndoChange { count_only: true, old_prefix: None }).await?;
         rows = Some(session.list(routes::list_changed_rows(id)).await?);
     }
+    if change.has_rows && !with_rows {
+        note("to see the columns, and some rows before and after, add --rows");
+    }
     session.show(&Details { change, rows })
+}
+
+fn kept_clause(change: &DataChange) -> String {
+    let kept = change.kept.filter(|kept| *kept > 0);
+    kept.map(|kept| format!(", except for {kept} that had to stay")).unwrap_or_default()
 }
 
 impl Row for DataChange {
     const EMPTY_MESSAGE: &'static str = "no changes found";
     const HEADER: &'static [&'static str] = &["id", "when", "what"];
     fn cells(&self) -> Vec<String> {
-        let undone = if self.undone_by.is_some() { " (undone)" } else { "" };
+        let undone = self.undone_by.as_ref().map(|_| format!(" (undone{})", kept_clause(self)));
+        let undone = undone.unwrap_or_default();
         vec![self.id.clone(), exact_time(self.at), format!("{}{undone}", self.summary)]
     }
 }
@@ -133,7 +144,7 @@ impl Show for Details {
     fn to_text(&self) -> String {
         let change = &self.change;
         let undo = match (&change.undone_by, &change.cannot_undo) {
-            (Some(operation), _) => format!("done, by operation {operation}"),
+            (Some(operation), _) => format!("done by operation {operation}{}", kept_clause(change)),
             (None, Some(reason)) => format!("not possible: {reason}"),
             (None, None) => format!("mainstay change undo {}", change.id),
         };
@@ -148,7 +159,10 @@ impl Show for Details {
             let names = effect.table.iter().chain(&effect.column).cloned();
             vec![
                 effect.database.clone().unwrap_or("all".into()),
-                or_dash(names.reduce(|table, column| format!("{table}.{column}")), |name| name),
+                or_dash(
+                    names.reduce(|table, column| format!("{table}, column {column}")),
+                    |name| name,
+                ),
                 variant_name(&effect.kind),
                 or_dash(effect.rows, |rows| rows.to_string()),
             ]

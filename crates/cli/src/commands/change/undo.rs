@@ -59,13 +59,17 @@ pub(super) async fn run(session: &Session, args: Undo) -> Outcome<()> {
     Ok(())
 }
 
-/// Says how to get the old values of the keys that stay.
+/// Says how to get the old values of the rows or keys that stay.
 fn advise_on_old_values(report: &Report, args: &Undo) {
-    if report.total(|table| table.kept) == 0 || report.noun != "key" || args.old_prefix.is_some() {
+    if report.total(|table| table.kept) == 0 || args.old_prefix.is_some() {
         return;
     }
     let ChangeUndone { change, undone, .. } = &report.result;
-    note(if *undone && report.written() > 0 {
+    note(if report.noun == "row" {
+        format!(
+            "for the old values of the kept rows: mainstay restore extract --before {change} --table TABLE --as NAME --to CLUSTER"
+        )
+    } else if *undone && report.written() > 0 {
         format!(
             "for the old values of the kept keys: mainstay restore run --before {change} --new NAME"
         )
@@ -153,7 +157,7 @@ impl Show for Report {
         }
         lines.extend(self.result.notes.iter().map(|text| format!("note: {}", clean(text))));
         if self.written() == 0 && self.total(|t| t.kept + t.unchanged) > 0 || lines.is_empty() {
-            lines.push("there is nothing to undo".into());
+            lines.push(format!("no {} can be set back", self.noun));
         }
         lines.join("\n")
     }

@@ -268,7 +268,7 @@ impl Uploader<'_> {
         };
         let stored = self.app.agent.on(self.topology.primary()?.host.as_ref()).call(&verb).await?;
         let end = stored.to.clone();
-        wal_archiver::record_changes(self.app, &cluster.id, &self.chain, &stored, 0).await?;
+        wal_archiver::record_changes(self.app, &cluster.id, self.chain, &stored, 0).await?;
         Ok((wal_archiver::new_part(self.app, cluster, self.chain, storage, &id, stored), end))
     }
 }

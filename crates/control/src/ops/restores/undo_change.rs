@@ -42,7 +42,7 @@ impl Operation for UndoChange {
     const KIND: &'static str = "undo_change";
     const WORDING: Wording =
         Wording::new("Count or undo a change", "could not undo a change of {}")
-            .named("undo of a change")
+            .named("count or undo of a change")
             .progress(
                 "Comparing a change with the data of {}",
                 "Compared a change with the data of {}",

@@ -19,9 +19,10 @@ use crate::{
 use mainstay_api_types as dto;
 use mainstay_model::{
     ActionKind, Error, ErrorCode, OptionalExtension, Result, Time,
-    change::{ChangeFilter, ChangedRow, StoredChange},
+    change::{ChangeFilter, ChangedRow, ID_PREFIX, StoredChange},
     cluster::Cluster,
     error::sanitize,
+    output::ChangeUndone,
 };
 use mainstay_rpc::verbs::ReadChangedRows;
 use mainstay_store as store;
@@ -42,7 +43,12 @@ impl Viewer {
         Ok((Viewer { cluster: cluster.name.to_string(), database, windows }, catalogue))
     }
 
-    pub fn view(&self, stored: &StoredChange) -> dto::DataChange {
+    pub async fn view(&self, app: &App, stored: &StoredChange) -> Result<dto::DataChange> {
+        let undo = match &stored.undone_by {
+            Some(operation) => app.runner.get(operation).await.optional()?,
+            None => None,
+        };
+        let result = undo.and_then(|undo| serde_json::from_value::<ChangeUndone>(undo.output).ok());
         let change = &stored.change;
         let before = change.moment_before();
         let method = plan::undo_method(change);
@@ -53,7 +59,7 @@ impl Viewer {
             UndoMethod::None(reason) => Some(reason),
             UndoMethod::Rows | UndoMethod::Drops => None,
         };
-        dto::DataChange {
+        Ok(dto::DataChange {
             id: stored.id.clone(),
             cluster: self.cluster.clone(),
             at: change.at,
@@ -64,7 +70,8 @@ impl Viewer {
             has_rows: method == UndoMethod::Rows,
             cannot_undo: cannot_undo.map(String::from),
             undone_by: stored.undone_by.as_ref().map(ToString::to_string),
-        }
+            kept: result.map(|result| result.tables.iter().map(|table| table.kept).sum()),
+        })
     }
 }
 
@@ -77,7 +84,11 @@ pub(super) async fn find(call: &Call, id: &str) -> Result<(StoredChange, Cluster
         return Ok((stored, cluster));
     }
     let list = ActionKind::ListChanges.on("CLUSTER");
-    let hint = format!("a change expires with the recovery window; {list} shows the others");
+    let hint = if id.starts_with(ID_PREFIX) {
+        format!("a change expires with the recovery window; {list} shows the others")
+    } else {
+        format!("name a change by its ID, which {list} shows")
+    };
     Err(Error::not_found("change", &sanitize(&id)).with_hint(hint).with_action(list))
 }
 
@@ -136,8 +147,12 @@ pub async fn list_changes(call: Call, id: String) -> Result<dto::ChangeList> {
         Found { changes, rest_until, unread: vec![] }
     };
     let unread = plan::unread_periods(&parts, &viewer.windows, found.unread, &filter);
+    let mut items = vec![];
+    for change in &found.changes {
+        items.push(viewer.view(app, change).await?);
+    }
     Ok(dto::ChangeList {
-        items: found.changes.iter().map(|change| viewer.view(change)).collect(),
+        items,
         next: found.rest_until.map(|at| at.micros().to_string()),
         complete_until: catalogue.parts.iter().map(|part| part.until).max(),
         unread: unread.into_iter().map(|(from, to)| dto::Gap { from, to }).collect(),
@@ -146,7 +161,7 @@ pub async fn list_changes(call: Call, id: String) -> Result<dto::ChangeList> {
 
 pub async fn show_change(call: Call, id: String) -> Result<dto::DataChange> {
     let (stored, cluster) = find(&call, &id).await?;
-    Ok(Viewer::load(&call.app, &cluster).await?.0.view(&stored))
+    Viewer::load(&call.app, &cluster).await?.0.view(&call.app, &stored).await
 }
 
 pub async fn list_changed_rows(call: Call, id: String) -> Result<dto::List<ChangedRow>> {

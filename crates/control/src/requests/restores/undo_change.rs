@@ -36,7 +36,7 @@ const MAX_PREFIX_BYTES: usize = 100;
 pub async fn undo_change(call: Call, id: String, request: dto::UndoChange) -> Result<Plan> {
     let app = &call.app;
     let (stored, cluster) = find(&call, &id).await?;
-    let view = Viewer::load(app, &cluster).await?.0.view(&stored);
+    let view = Viewer::load(app, &cluster).await?.0.view(app, &stored).await?;
     let advise = |e| with_advice(e, &stored, cluster.name.as_str());
     let method = undo_method(&stored.change);
     if let UndoMethod::None(reason) = method {

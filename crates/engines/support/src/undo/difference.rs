@@ -41,6 +41,18 @@ pub struct SavedTable {
 }
 
 impl SavedTable {
+    /// The indexes of the columns with the time of a row's last write, such as `updated_at`.
+    pub(super) fn stamps(&self) -> Vec<usize> {
+        let is_stamp = |(name, kind): (&String, &String)| {
+            let name = name.to_lowercase();
+            let kind = kind.to_lowercase();
+            ["update", "modif", "changed"].iter().any(|word| name.contains(word))
+                && ["timestamp", "datetime"].iter().any(|word| kind.contains(word))
+        };
+        let columns = self.columns.iter().zip(&self.types).enumerate();
+        columns.filter(|(_, column)| is_stamp(*column)).map(|(index, _)| index).collect()
+    }
+
     pub(super) fn names(&self) -> Names<'_> {
         Names { table: &self.name, columns: &self.columns, key: &self.key }
     }

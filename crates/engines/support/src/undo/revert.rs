@@ -223,12 +223,13 @@ impl<'a> Attempt<'a> {
     ) -> Result<Vec<Statement>> {
         let mut by_columns: BTreeMap<Vec<usize>, Vec<Item>> = BTreeMap::new();
         let context = self.context;
+        let stamps = context.tables[table].stamps();
         let is_moved = |item: &Item| {
             let hash = || context.content_hash(table, item.change.row());
             !excluded.lost.is_empty() && hash().is_some_and(|hash| excluded.lost.contains(&hash))
         };
         for item in items {
-            match (item.change.decide(item.now.as_ref()), excluded.get(item.number)) {
+            match (item.change.decide(item.now.as_ref(), &stamps), excluded.get(item.number)) {
                 (Decision::Nothing, _) => self.counts[table].unchanged += 1,
                 (Decision::Keep(reason), _) => self.keep(table, &item, &reason)?,
                 (_, Some(reason)) => self.keep(table, &item, reason)?,
@@ -309,8 +310,9 @@ impl<'a> Attempt<'a> {
             return Ok(Some(constraint));
         }
         let stored = live.read(*table, &rows).await?;
+        let stamps = self.context.tables[*table].stamps();
         let is_reverted = |(item, now): (&Item, &Option<Row>)| {
-            item.change.decide(now.as_ref()) == Decision::Nothing
+            item.change.decide(now.as_ref(), &stamps) == Decision::Nothing
         };
         if stored.len() == items.len() && items.iter().zip(&stored).all(is_reverted) {
             return Ok(None);

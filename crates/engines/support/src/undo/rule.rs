@@ -70,7 +70,9 @@ impl RowChange {
         (0..self.row().len()).filter(differs).collect()
     }
 
-    pub fn decide(&self, now: Option<&Row>) -> Decision {
+    /// `stamps` are the columns with the time of a row's last write. Every later write changes them,
+    /// so they do not show that it has touched the other columns.
+    pub fn decide(&self, now: Option<&Row>, stamps: &[usize]) -> Decision {
         match (self, now) {
             (RowChange::Deleted(_), None) => Decision::Insert,
             (RowChange::Deleted(before), Some(now)) if before == now => Decision::Nothing,
@@ -80,7 +82,10 @@ impl RowChange {
             (RowChange::Inserted(_), Some(_)) => Decision::Keep(Reason::ChangedSince),
             (RowChange::Updated { .. }, None) => Decision::Keep(Reason::DeletedSince),
             (RowChange::Updated { before, after }, Some(now)) => {
-                let columns = self.columns();
+                let mut columns = self.columns();
+                if columns.iter().any(|index| !stamps.contains(index)) {
+                    columns.retain(|index| !stamps.contains(index) || now[*index] == after[*index]);
+                }
                 let is_like = |row: &Row| columns.iter().all(|index| row[*index] == now[*index]);
                 if is_like(after) {
                     Decision::Update(columns)
@@ -123,6 +128,22 @@ mod tests {
     }
 
     #[test]
+    fn a_later_time_of_modification_keeps_no_row() {
+        let both = RowChange::Updated { before: row("1as"), after: row("1bt") };
+        let only_stamp = RowChange::Updated { before: row("1as"), after: row("1at") };
+        for (change, now, decision) in [
+            (&both, "1bt", Update(vec![1, 2])),
+            (&both, "1bu", Update(vec![1])),
+            (&both, "1cu", Keep(ChangedSince)),
+            (&both, "1au", Nothing),
+            (&only_stamp, "1at", Update(vec![2])),
+            (&only_stamp, "1au", Keep(ChangedSince)),
+        ] {
+            assert_eq!(change.decide(Some(&row(now)), &[2]), decision, "{change:?}, {now}");
+        }
+    }
+
+    #[test]
     fn only_what_the_change_left_is_reverted() {
         let updated = RowChange::Updated { before: row("1a-x"), after: row("1bcx") };
         let deleted = RowChange::Deleted(row("1a"));
@@ -141,7 +162,7 @@ mod tests {
             (&inserted, Some("1-"), Keep(ChangedSince)),
             (&inserted, None, Nothing),
         ] {
-            assert_eq!(change.decide(now.map(row).as_ref()), decision, "{change:?}, {now:?}");
+            assert_eq!(change.decide(now.map(row).as_ref(), &[]), decision, "{change:?}, {now:?}");
         }
     }
 }

@@ -237,6 +237,7 @@ fn a_user_is_led_through(w: World) {
     w.m.cli(&["change", "undo", &update, "--yes", "--kept-file", file.to_str().unwrap()]);
     assert_eq!(shop.run(PRICES).trim(), "65 4");
     assert!(std::fs::read_to_string(file).unwrap().ends_with(",price,40,0,5\n"));
+    assert_eq!(w.m.cli(&["change", "show", &update])["kept"], 1);
     let again = w.m.try_cli(&["change", "undo", &update, "--yes"]);
     assert!(again.code != 0 && again.err.contains("already"), "{again:?}");
     w.m.cli(&["change", "undo", &is_listed("updated 3 rows of products"), "--yes"]);
@@ -253,6 +254,18 @@ fn a_user_is_led_through(w: World) {
         advice.replace("TABLE", "notes").replace("NAME", "earlier").split(' '),
     ));
     assert_eq!(shop.run("SELECT min(text) FROM earlier").trim(), "a");
+
+    shop.run(
+        "CREATE TABLE items (id int PRIMARY KEY, price int, updated_at timestamp NULL);
+         INSERT INTO items VALUES (1, 1, NULL), (2, 2, NULL);
+         UPDATE items SET price = 0, updated_at = '2030-01-01';
+         UPDATE items SET updated_at = '2031-01-01' WHERE id = 2;",
+    );
+    w.m.cli(&["change", "undo", &is_listed("updated 2 rows of items"), "--yes"]);
+    assert_eq!(
+        shop.run("SELECT concat(sum(price), ' ', count(updated_at)) FROM items").trim(),
+        "3 1"
+    );
 
     shop.run("TRUNCATE products; INSERT INTO products VALUES (9, 90)");
     w.m.cli(&["change", "undo", &is_listed("emptied table products"), "--yes"]);

@@ -123,8 +123,8 @@ function Overview({ project, change }: { project: string; change: DataChange }) 
         </Group>
       </Group>
       {operation ? (
-        <Sentence tone="good">
-          This change was undone.{' '}
+        <Sentence tone={change.kept ? 'warn' : 'good'}>
+          This change was undone{change.kept ? `, except for ${change.kept} that had to stay` : ''}.{' '}
           <Anchor
             inherit
             underline="always"

@@ -43,7 +43,13 @@ const summary = (change: DataChange) => (
 
 const undone = (change: DataChange) =>
   change.undone_by ? (
-    <Badge look={{ word: 'Undone', tone: 'idle', icon: IconArrowBackUp }} />
+    <Badge
+      look={{
+        word: change.kept ? 'Undone in part' : 'Undone',
+        tone: change.kept ? 'warn' : 'idle',
+        icon: IconArrowBackUp,
+      }}
+    />
   ) : null;
 
 const columns: Column<DataChange>[] = [

@@ -87,7 +87,7 @@ export function UndoChangeDialog({ project, change, counting, undoing, onClose }
         ) : change.has_rows && !isStarted ? (
           <Text size="sm">
             {counted
-              ? `Nothing has changed yet. Later writes stay, so the undo keeps each ${noun} that was written again.`
+              ? `Nothing has changed yet. Later writes stay, so the undo keeps each ${noun} whose changed values were written again.`
               : `Mainstay first counts what the undo would do, and changes nothing. That needs a temporary restore, which can take minutes.`}
           </Text>
         ) : null}
