@@ -50,6 +50,8 @@ def repair_by_hand(server: Postgres, peer: PgBackRest, scratch: str) -> float:
     expected = server.psql(SUM)
     server.psql("UPDATE orders SET cents = cents WHERE id = 1")
     peer.backup()
+    # pgBackRest knows the end of a backup only to the second.
+    time.sleep(1)
     moment = server.psql("SELECT now()")
     server.psql(MISTAKE)
     server.psql("SELECT pg_switch_wal()")

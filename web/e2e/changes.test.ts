@@ -55,7 +55,9 @@ describe('a mistake in PostgreSQL', () => {
 
   it('appears in the list by itself, and a search finds small changes too', async () => {
     sql('UPDATE products SET price = 0');
-    sql('UPDATE products SET price = 5 WHERE id <= 60');
+    // Neither of these is notable.
+    sql('UPDATE products SET price = 5 WHERE id <= 30');
+    sql('UPDATE products SET price = 5 WHERE id BETWEEN 31 AND 60');
     sql("UPDATE products SET name = 'renamed' WHERE id = 600");
     await link(WRONG_UPDATE).waitFor();
     expect(await link('Updated 1 row of products').count()).toBe(0);
