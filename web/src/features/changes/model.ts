@@ -9,7 +9,7 @@ export type Noun = 'row' | 'key';
 export const nounOf = (change: Pick<DataChange, 'has_rows' | 'effects'>): Noun =>
   change.has_rows && change.effects.every((effect) => !effect.table) ? 'key' : 'row';
 
-/** Somebody who names a table wants its small changes too. Without one, they would bury the others. */
+/** A search by table lists small changes too. Without a table, they would hide the notable ones. */
 export const isNotableOnly = (search: ChangesSearch): boolean =>
   search.notable ?? !search.table?.trim();
 

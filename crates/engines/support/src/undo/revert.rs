@@ -37,10 +37,7 @@ pub async fn count(
     dir: &Path,
     progress: &Progress,
 ) -> Result<UndoCounts> {
-    let tables = saved_tables(dir)?;
-    let keys = live.open(&tables).await?;
-    let hasher = RandomState::new();
-    let context = Context { tables, keys, dir, progress, hasher, is_writing: false };
+    let context = Context::open(live, dir, progress).await?;
     let mut excluded = Excluded::default();
     let mut attempt = Attempt::run(&context, live, &excluded).await?;
     if attempt.exclude_moved(&mut excluded) {
@@ -56,10 +53,7 @@ pub async fn revert(
     dir: &Path,
     progress: &Progress,
 ) -> Result<UndoCounts> {
-    let tables = saved_tables(dir)?;
-    let keys = live.open(&tables).await?;
-    let hasher = RandomState::new();
-    let context = Context { tables, keys, dir, progress, hasher, is_writing: true };
+    let context = Context { is_writing: true, ..Context::open(live, dir, progress).await? };
     let mut excluded = Excluded::default();
     for _ in 0..MAX_ATTEMPTS {
         live.begin().await?;
@@ -75,6 +69,8 @@ pub async fn revert(
 
 struct Context<'a> {
     tables: Vec<SavedTable>,
+    /// The [`SavedTable::stamps`] of each table.
+    stamps: Vec<Vec<usize>>,
     keys: Vec<ForeignKey>,
     dir: &'a Path,
     progress: &'a Progress,
@@ -82,13 +78,27 @@ struct Context<'a> {
     is_writing: bool,
 }
 
-impl Context<'_> {
-    /// Hashes a row's values apart from its key, by which it is recognised under another key.
+impl<'a> Context<'a> {
+    async fn open(
+        live: &mut dyn LiveTables,
+        dir: &'a Path,
+        progress: &'a Progress,
+    ) -> Result<Self> {
+        let tables = saved_tables(dir)?;
+        let keys = live.open(&tables).await?;
+        let stamps = tables.iter().map(SavedTable::stamps).collect();
+        let hasher = RandomState::new();
+        Ok(Context { tables, stamps, keys, dir, progress, hasher, is_writing: false })
+    }
+
+    /// Hashes the values by which a row is recognised under another key: all but its key and stamps.
     /// Returns `None` if the table has no such columns.
     fn content_hash(&self, table: usize, row: &Row) -> Option<u64> {
         let key = &self.tables[table].key;
-        let others = row.iter().enumerate().filter(|(index, _)| !key.contains(index));
-        (row.len() > key.len()).then(|| self.hasher.hash_one((table, Vec::from_iter(others))))
+        let is_content =
+            |index: &usize| !key.contains(index) && !self.stamps[table].contains(index);
+        let content = Vec::from_iter((0..row.len()).filter(is_content).map(|index| &row[index]));
+        (!content.is_empty()).then(|| self.hasher.hash_one((table, content)))
     }
 
     /// The file with the values that have to be checked for one foreign key.
@@ -223,13 +233,13 @@ impl<'a> Attempt<'a> {
     ) -> Result<Vec<Statement>> {
         let mut by_columns: BTreeMap<Vec<usize>, Vec<Item>> = BTreeMap::new();
         let context = self.context;
-        let stamps = context.tables[table].stamps();
+        let stamps = &context.stamps[table];
         let is_moved = |item: &Item| {
             let hash = || context.content_hash(table, item.change.row());
             !excluded.lost.is_empty() && hash().is_some_and(|hash| excluded.lost.contains(&hash))
         };
         for item in items {
-            match (item.change.decide(item.now.as_ref(), &stamps), excluded.get(item.number)) {
+            match (item.change.decide(item.now.as_ref(), stamps), excluded.get(item.number)) {
                 (Decision::Nothing, _) => self.counts[table].unchanged += 1,
                 (Decision::Keep(reason), _) => self.keep(table, &item, &reason)?,
                 (_, Some(reason)) => self.keep(table, &item, reason)?,
@@ -310,9 +320,9 @@ impl<'a> Attempt<'a> {
             return Ok(Some(constraint));
         }
         let stored = live.read(*table, &rows).await?;
-        let stamps = self.context.tables[*table].stamps();
+        let stamps = &self.context.stamps[*table];
         let is_reverted = |(item, now): (&Item, &Option<Row>)| {
-            item.change.decide(now.as_ref(), &stamps) == Decision::Nothing
+            item.change.decide(now.as_ref(), stamps) == Decision::Nothing
         };
         if stored.len() == items.len() && items.iter().zip(&stored).all(is_reverted) {
             return Ok(None);

@@ -267,6 +267,14 @@ fn a_user_is_led_through(w: World) {
         "3 1"
     );
 
+    // The row cannot get its former key back, so it has to stay under the new one.
+    shop.run(
+        "UPDATE items SET id = 11, updated_at = '2032-01-01' WHERE id = 1;
+         INSERT INTO items VALUES (1, 50, NULL);",
+    );
+    w.m.cli(&["change", "undo", &is_listed("updated 1 row of items"), "--yes"]);
+    assert_eq!(shop.run("SELECT price FROM items WHERE id = 11").trim(), "1");
+
     shop.run("TRUNCATE products; INSERT INTO products VALUES (9, 90)");
     w.m.cli(&["change", "undo", &is_listed("emptied table products"), "--yes"]);
     assert_eq!(shop.run(PRICES).trim(), "95 5");

@@ -144,7 +144,7 @@ function RestoreForm({
   });
   const before = beforeQuery.data?.cluster === cluster.name ? beforeQuery.data : undefined;
   const at = before ? parse(before.at) : window ? parse(asked.at) : undefined;
-  // Somebody who comes with a change is not asked what happened.
+  // If the dialog opens with a change, it does not ask what happened.
   const [asksCause] = useState(asked.before === undefined);
   const [cause, setCause] = useState<Cause>();
   const hasChanges = useHasChanges(project, cluster) && Boolean(cluster.point_in_time);

@@ -47,7 +47,7 @@ impl Spool {
     fn open(&self, lsn: u64, segment_bytes: u64) -> Result<File> {
         let name = |timeline: u32| segment_name(timeline, lsn / segment_bytes, segment_bytes);
         for (timeline, _) in self.timelines.iter().filter(|(_, end)| lsn < *end) {
-            // A partial segment may be completed at any moment.
+            // A partial segment may be completed while it is read.
             for suffix in ["", PARTIAL_SUFFIX, ""] {
                 match files::open(self.dir.join(name(*timeline) + suffix)) {
                     Err(e) if e.kind() == ErrorKind::NotFound => {}
