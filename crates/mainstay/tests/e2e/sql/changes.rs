@@ -275,6 +275,16 @@ fn a_user_is_led_through(w: World) {
     w.m.cli(&["change", "undo", &is_listed("updated 1 row of items"), "--yes"]);
     assert_eq!(shop.run("SELECT price FROM items WHERE id = 11").trim(), "1");
 
+    if w.engine == Engine::Postgres {
+        shop.run(
+            "CREATE TABLE parts (item int REFERENCES items); ALTER TABLE parts OWNER TO pg_database_owner;
+             UPDATE items SET price = 9",
+        );
+        let refused =
+            w.m.try_cli(&["change", "undo", &is_listed("updated 3 rows of items"), "--yes"]);
+        assert!(refused.code != 0 && refused.err.contains("different owners"), "{refused:?}");
+    }
+
     shop.run("TRUNCATE products; INSERT INTO products VALUES (9, 90)");
     w.m.cli(&["change", "undo", &is_listed("emptied table products"), "--yes"]);
     assert_eq!(shop.run(PRICES).trim(), "95 5");

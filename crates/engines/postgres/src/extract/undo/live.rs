@@ -55,7 +55,18 @@ impl Schema {
             let values = rows.iter().map(|row| Ok((row.cell(0)?, row.cell(1)?)));
             tables.push(LiveTable::new(definition, saved, values.collect::<Result<_>>()?)?);
         }
-        Ok(Schema { references: foreign_keys::read(admin, &tables).await?, tables })
+        let references = foreign_keys::read(admin, &tables).await?;
+        // One login writes all tables. It runs each owner's functions, such as those of checks,
+        // which must not get the rights of another owner.
+        let linked = references.iter().flat_map(|key| [&key.child.owner, &key.parent.owner]);
+        let owners =
+            Vec::from_iter(tables.iter().map(|table| &table.definition.owner).chain(linked));
+        if owners.windows(2).any(|pair| pair[0] != pair[1]) {
+            let reason =
+                "its tables, or those that foreign keys link to them, have different owners";
+            return Err(mainstay_engine_support::undo::cannot_undo(reason));
+        }
+        Ok(Schema { references, tables })
     }
 
     /// Logs in with the rights of the owners of the tables, and of those that foreign keys link.
