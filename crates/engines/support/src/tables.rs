@@ -2,12 +2,9 @@
 //! resolve the name that a user typed, and build the errors for a name that is taken or cannot be
 //! used.
 
-pub mod missing_rows;
-pub mod parents;
-
 use mainstay_drivers::Result;
 use mainstay_model::{
-    Error, ErrorCode,
+    Error, ErrorCode, NodeId, OperationId,
     error::{closest_name, sanitize},
 };
 
@@ -37,6 +34,17 @@ impl<Id> Table<Id> {
     fn has_short_name(&self, typed: &str) -> bool {
         self.name == typed || self.quoted.1 == typed
     }
+}
+
+/// Whether Mainstay has made up this name of a database, schema or table. Such a name has the ID of
+/// a restore's node or of a migration, or is that of a short-lived database.
+pub fn is_internal_name(name: &str) -> bool {
+    let Some(rest) = name.strip_prefix("mainstay_") else { return false };
+    let id = Vec::from_iter(rest.split('_').take(2)).join("_");
+    NodeId::parse(&id).is_some()
+        || OperationId::parse(&id).is_some()
+        || rest == "locale"
+        || rest.strip_prefix("dropped_").is_some_and(|oid| oid.parse::<u32>().is_ok())
 }
 
 /// Finds the table that a user typed, with or without schema and quotes. If nothing matches, the
@@ -181,6 +189,18 @@ mod tests {
             schema: schema.into(),
             name: name.into(),
             quoted: (quoted(schema), quoted(name)),
+        }
+    }
+
+    #[test]
+    fn only_names_that_mainstay_makes_up_are_internal() {
+        let stage = format!("mainstay_{}", NodeId::new());
+        let migration = format!("mainstay_{}", OperationId::new());
+        for name in [&stage, &format!("{stage}_old_p1"), &migration, "mainstay_dropped_16384"] {
+            assert!(is_internal_name(name), "{name}");
+        }
+        for name in ["mainstay_", "mainstay_jobs", "mainstay_nd_1", "mainstay_dropped_orders"] {
+            assert!(!is_internal_name(name), "{name}");
         }
     }
 

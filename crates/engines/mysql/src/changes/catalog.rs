@@ -14,6 +14,7 @@ use crate::{
     mysql::gtid::count_transactions,
 };
 use mainstay_drivers::{Result, engine::Node};
+use mainstay_engine_support::tables::is_internal_name;
 use mainstay_model::{
     Time,
     change::{Effect, EffectKind},
@@ -23,7 +24,6 @@ use std::collections::BTreeMap;
 
 const ACTION: &str = "listing its tables";
 const SYSTEM_DATABASES: [&str; 4] = ["mysql", "sys", "information_schema", "performance_schema"];
-const OWN_PREFIX: &str = "mainstay_";
 /// The estimates drift, as the log lacks the rows of cascades. Reading them opens every table.
 const REFRESH_SECONDS: i64 = 6 * 3600;
 const RETRY_SECONDS: i64 = 600;
@@ -49,7 +49,7 @@ pub(super) struct Catalog {
 
 /// Whether changes of a table are listed.
 pub(super) fn is_listed(database: &str, table: Option<&str>) -> bool {
-    !SYSTEM_DATABASES.contains(&database) && !table.is_some_and(|t| t.starts_with(OWN_PREFIX))
+    !SYSTEM_DATABASES.contains(&database) && !table.is_some_and(is_internal_name)
 }
 
 impl Catalog {

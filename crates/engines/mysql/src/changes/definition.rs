@@ -1,17 +1,15 @@
 //! Reads what an undo has to know about a table, and says why it cannot revert its rows.
 
+use super::{
+    columns::{Column, Key, read_columns, read_row_key, read_rows},
+    triggers::{self, Trigger},
+};
 use crate::{
     connect::Session,
-    extract::{
-        missing_rows::{
-            table::{Column, Key, read_columns, read_row_key, read_rows},
-            triggers::{self, Trigger},
-        },
-        new_table, qualified_name,
-    },
+    extract::{new_table, qualified_name},
 };
 use mainstay_drivers::Result;
-use mainstay_engine_support::undo::cannot_undo;
+use mainstay_engine_support::undo::{SavedTable, cannot_undo};
 use mainstay_model::{Error, error::sanitize};
 
 /// A database, and a table in it.
@@ -81,16 +79,42 @@ impl Definition {
 
     /// Returns the key by which rows are compared, or fails if the rows cannot be reverted.
     pub fn require_key(&self) -> Result<&Key> {
-        if let Some(engine) = &self.unsafe_engine {
-            return Err(self.refusal(&format!(
-                "has the storage engine {engine} without transactions, so a failure would leave a part of the undo"
-            )));
-        }
         if self.is_versioned {
             return Err(self.refusal("is system-versioned, and its history cannot be reverted"));
         }
+        self.key_for_inserts()
+    }
+
+    /// Returns that key, or fails if rows cannot even be added.
+    pub fn key_for_inserts(&self) -> Result<&Key> {
+        if let Some(engine) = &self.unsafe_engine {
+            return Err(self.refusal(&format!(
+                "has the storage engine {engine} without transactions, so a failure would leave some of the rows"
+            )));
+        }
         let no_key = || self.refusal("has no primary key, and no unique key of NOT NULL columns");
         self.key.as_ref().ok_or_else(no_key)
+    }
+
+    /// Returns the saved columns. Fails unless the table still has them, and its key.
+    pub fn require_unchanged(&self, saved: &SavedTable) -> Result<Vec<&Column>> {
+        let mut columns = vec![];
+        for (name, kind) in saved.columns.iter().zip(&saved.types) {
+            let shown = sanitize(name);
+            let gone = || self.refusal(&format!("has no column {shown} any more"));
+            let column = self.column(name).ok_or_else(gone)?;
+            if column.definition() != *kind {
+                return Err(self.refusal(&format!("has another type in column {shown} now")));
+            }
+            columns.push(column);
+        }
+        let key = self.require_key()?;
+        let is_in_key =
+            |i: &usize| key.columns.iter().any(|c| is_same_column(c, &saved.columns[*i]));
+        if key.columns.len() != saved.key.len() || !saved.key.iter().all(is_in_key) {
+            return Err(self.refusal("has another key now"));
+        }
+        Ok(columns)
     }
 
     pub fn column(&self, name: &str) -> Option<&Column> {

@@ -78,9 +78,9 @@ impl ChangeLog for MariaDb {
         dir: &Path,
         progress: &Progress,
     ) -> Result<UndoCounts> {
-        let mut live = Live::connect(target).await?;
+        let mut live = Live::connect(target, &spec.stage).await?;
+        live.open_saved(&saved_tables(dir)?).await?;
         let mut counts = undo::count(&mut live, dir, progress).await?;
-        live.review(&mut counts)?;
         counts.notes.extend(cascade_note(&spec.change, dir, &counts)?);
         Ok(counts)
     }
@@ -93,11 +93,10 @@ impl ChangeLog for MariaDb {
         progress: &Progress,
     ) -> Result<(UndoCounts, Box<dyn OpenTransaction>)> {
         require_one_writer(target)?;
-        let mut live = Live::connect(target).await?;
-        live.lock(&spec.stage).await?;
+        let mut live = Live::connect(target, &spec.stage).await?;
+        live.lock().await?;
+        live.open_saved(&saved_tables(dir)?).await?;
         let mut counts = undo::revert(&mut live, dir, progress).await?;
-        live.review(&mut counts)?;
-        live.advance_sequences(target, &mut counts).await?;
         counts.notes.extend(cascade_note(&spec.change, dir, &counts)?);
         Ok((counts, Box::new(live)))
     }

@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 const ACTION: &str = "reading the foreign keys";
 
 /// A table, and the columns that it has in a foreign key.
-#[derive(Default, PartialEq)]
+#[derive(Clone, Default, PartialEq)]
 pub(super) struct End {
     pub table: TableName,
     pub columns: Vec<String>,
 }
 
-#[derive(Default, PartialEq)]
+#[derive(Clone, Default, PartialEq)]
 pub(super) struct Constraint {
     pub name: String,
     pub child: End,

@@ -2,21 +2,23 @@
 //!
 //! The session is not in strict mode, in which some stored values cannot be written, such as the
 //! `ENUM` value 0. A value that the server alters is found when the rows are read again.
+//! Only a conversion needs that mode, as a text that is no number would be equal to the stored 0.
 
 use super::{
+    columns::{Column, PRIMARY},
     definition::{Definition, Statement, is_same_column},
     stage::{ACTION, Cluster, Stage, batch_index},
+    triggers,
     values::Field,
 };
 use crate::{
     connect::{ident, server_error},
-    extract::{
-        missing_rows::table::{Column, PRIMARY},
-        rows::column_value,
-    },
+    extract::rows::column_value,
 };
 use mainstay_drivers::Result;
-use mainstay_engine_support::undo::{Row, SavedTable, Write};
+use mainstay_engine_support::undo::{
+    Constraint, Row, SavedTable, Write, Written, errors::altered_values,
+};
 use mainstay_model::{Error, Sensitive, error::sanitize};
 use std::borrow::Cow;
 
@@ -33,36 +35,19 @@ pub(super) struct LiveTable {
 }
 
 impl LiveTable {
-    /// Fails unless the table still has its saved columns and key. `number` tells it from others.
+    /// The `fields` are the saved columns, which are staged in a temporary table named `stage`.
     pub async fn open(
         cluster: &mut Cluster,
+        definition: Definition,
         saved: &SavedTable,
-        number: usize,
+        fields: Vec<Field>,
+        stage: &str,
     ) -> Result<LiveTable> {
-        let name = (saved.database.clone(), saved.name.clone());
-        let definition = Definition::read(&mut cluster.session, &name).await?;
-        let mut fields = vec![];
-        for (name, kind) in saved.columns.iter().zip(&saved.types) {
-            let shown = sanitize(name);
-            let column = definition.column(name);
-            let column = column
-                .ok_or_else(|| definition.refusal(&format!("has no column {shown} any more")))?;
-            if column.definition() != *kind {
-                return Err(definition.refusal(&format!("has another type in column {shown} now")));
-            }
-            fields.push(Field::new(column));
-        }
-        let key = definition.require_key()?;
-        let is_in_key =
-            |i: &usize| key.columns.iter().any(|c| is_same_column(c, &saved.columns[*i]));
-        if key.columns.len() != saved.key.len() || !saved.key.iter().all(is_in_key) {
-            return Err(definition.refusal("has another key now"));
-        }
-        let stage = format!("mainstay_rows_{number}");
-        let stage = Stage::create(cluster, (&saved.database, &stage), fields, false).await?;
+        let key = definition.key_for_inserts()?;
+        let stage = Stage::create(cluster, (&saved.database, stage), fields, false).await?;
         // A scan of a small table would wait for the locks of other rows.
         let hint = if key.name == PRIMARY { " FORCE INDEX (PRIMARY)" } else { "" };
-        let condition = Stage::matches(saved.key.iter().map(|i| (*i, &saved.columns[*i])));
+        let condition = stage.matches(saved.key.iter().map(|i| (*i, &saved.columns[*i])));
         let join = format!(
             "{} m STRAIGHT_JOIN {} l{hint} ON {condition}",
             stage.name,
@@ -143,25 +128,33 @@ impl LiveTable {
     pub async fn read(
         &mut self,
         cluster: &mut Cluster,
+        columns: &[usize],
         rows: &[&Row],
         is_locking: bool,
     ) -> Result<Vec<Option<Row>>> {
         self.stage(cluster, &[], rows).await?;
-        self.fetch(cluster, &self.stage.fields, if is_locking { "FOR UPDATE" } else { "" }).await
+        self.fetch(cluster, &self.fields(columns), if is_locking { "FOR UPDATE" } else { "" }).await
     }
 
-    /// Returns the name of the constraint that refuses a row.
+    fn fields(&self, columns: &[usize]) -> Vec<Field> {
+        columns.iter().map(|index| self.stage.fields[*index].clone()).collect()
+    }
+
     pub async fn write(
         &mut self,
         cluster: &mut Cluster,
         write: Write<'_>,
         rows: &[&Row],
-    ) -> Result<Option<String>> {
-        let (statement, mut columns) = match write {
-            Write::Insert => (Statement::Insert, Vec::from_iter(0..self.stage.fields.len())),
-            Write::Update(columns) => (Statement::Update, columns.to_vec()),
-            Write::Delete => (Statement::Delete, vec![]),
+    ) -> Result<Written> {
+        const STRICT: &str =
+            "SET @mainstay_mode = @@sql_mode, sql_mode = CONCAT(@@sql_mode, ',STRICT_ALL_TABLES')";
+        let statement = match write {
+            Write::Insert => Statement::Insert,
+            Write::Update(_) => Statement::Update,
+            Write::Delete => Statement::Delete,
         };
+        let all = write.columns(self.stage.fields.len());
+        let mut columns = all.clone();
         columns.retain(|index| !self.stage.fields[*index].column.is_generated);
         self.check(statement)?;
         self.stage(cluster, &columns, rows).await?;
@@ -176,10 +169,52 @@ impl LiveTable {
                 format!("DELETE l FROM {}", self.join)
             }
         };
-        if self.definition.triggers(statement).is_empty() {
-            return self.execute(cluster, statement, &text).await;
+        let is_converted = |index: &usize| self.stage.fields[*index].converted_to.is_some();
+        let (converted, unconverted): (Vec<usize>, Vec<usize>) =
+            all.into_iter().partition(is_converted);
+        columns.retain(|index| !converted.contains(index));
+        if !converted.is_empty() {
+            cluster.query(STRICT).await?;
         }
-        self.execute_with_triggers(cluster, statement, &text, &columns, rows).await
+        let refusing = match self.definition.triggers(statement) {
+            [] => self.execute(cluster, statement, &text).await?,
+            _ => self.execute_with_triggers(cluster, statement, &text, &columns, rows).await?,
+        };
+        if !converted.is_empty() {
+            cluster.query("SET sql_mode = @mainstay_mode").await?;
+        }
+        if let Some(constraint) = refusing {
+            return Ok(Written::Refused(constraint));
+        }
+        let mut stored = self.fetch(cluster, &self.fields(&unconverted), "").await?;
+        // Only an insert converts values, so their indexes are their places in the stored rows too.
+        for index in converted {
+            self.check_converted(cluster, index).await?;
+            for (stored, row) in stored.iter_mut().zip(rows) {
+                stored.iter_mut().for_each(|values| values.insert(index, row[index].clone()));
+            }
+        }
+        Ok(Written::Stored(stored))
+    }
+
+    /// Fails unless a column of another type has stored values that are equal to the staged ones.
+    async fn check_converted(&self, cluster: &mut Cluster, index: usize) -> Result<()> {
+        let field = &self.stage.fields[index];
+        let live = field.converted_to.as_ref().unwrap_or(&field.column);
+        let [stored, staged] =
+            [field.live(), format!("m.c{index}")].map(|value| live.exact(&value));
+        let query =
+            format!("SELECT 1 FROM {} WHERE NOT ({stored} <=> {staged}) LIMIT 1", self.join);
+        if cluster.query(&query).await?.is_empty() {
+            return Ok(());
+        }
+        let error = altered_values(&self.definition.name.1, &live.name);
+        Err(match self.definition.triggers(Statement::Insert) {
+            [] => error,
+            fired => {
+                error.with_hint(format!("if a trigger is the cause, {}", triggers::advice(fired)))
+            }
+        })
     }
 
     fn insert_statement(&self, columns: &[usize]) -> String {
@@ -241,11 +276,12 @@ impl LiveTable {
         cluster: &mut Cluster,
         statement: Statement,
         text: &str,
-    ) -> Result<Option<String>> {
+    ) -> Result<Option<Constraint>> {
         const NO_PARTITION: u16 = 1526;
         const DUPLICATE_ENTRY: [u16; 2] = [1062, 1586];
         const CHECK_FAILED: [u16; 2] = [3819, 4025];
-        const NULL_REFUSED: u16 = 1048;
+        // These are about NULL, and about values that strict mode does not convert.
+        const VALUE_REFUSED: [u16; 9] = [1048, 1264, 1265, 1292, 1364, 1366, 1406, 1416, 3140];
         const SIGNAL: u16 = 1644;
         let Err(e) = cluster.session.try_execute(text).await else { return Ok(None) };
         let quoted = |text: &str| sanitize(text.split(['\'', '`']).nth(1).unwrap_or_default());
@@ -253,15 +289,15 @@ impl LiveTable {
             // The message begins with the row's values, which not every reader may see.
             Some((code, message)) if DUPLICATE_ENTRY.contains(&code) => {
                 let key = message.rsplit_once(" for key ").map_or("", |(_, key)| key);
-                Ok(Some(format!("the unique key {}", quoted(key))))
+                Ok(Some(Constraint::Unique(quoted(key))))
             }
             Some((code, message)) if CHECK_FAILED.contains(&code) => {
-                Ok(Some(format!("the check {}", quoted(message))))
+                Ok(Some(Constraint::Other(format!("the check {}", quoted(message)))))
             }
             Some((NO_PARTITION, _)) => {
                 Err(self.definition.refusal("has no partition for some of the rows; add it first"))
             }
-            Some((NULL_REFUSED, message)) => {
+            Some((code, message)) if VALUE_REFUSED.contains(&code) => {
                 Err(self.definition.refusal(&format!("refuses a row: {}", Sensitive(message))))
             }
             Some((SIGNAL, _)) => {
@@ -280,7 +316,7 @@ impl LiveTable {
         text: &str,
         columns: &[usize],
         rows: &[&Row],
-    ) -> Result<Option<String>> {
+    ) -> Result<Option<Constraint>> {
         let triggers = self.definition.triggers(statement);
         let others =
             if let Statement::Update = statement { self.other_fields(columns) } else { vec![] };
@@ -295,8 +331,7 @@ impl LiveTable {
         if let Statement::Delete = statement {
             return Ok(None);
         }
-        let set = columns.iter().map(|index| self.stage.fields[*index].clone());
-        let fields = Vec::from_iter(others.into_iter().chain(set));
+        let fields = [others, self.fields(columns)].concat();
         let expected = before.into_iter().zip(rows).map(|(others, row)| {
             let set = columns.iter().map(|index| row[*index].clone());
             Some(Vec::from_iter(others.into_iter().flatten().chain(set)))

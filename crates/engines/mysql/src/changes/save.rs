@@ -73,12 +73,13 @@ pub(super) async fn save_rows(
         let key = key.ok_or_else(|| table.refusal("has a key with a hidden column"))?;
         let types = source.fields.iter().map(|field| field.column.definition()).collect();
         let (database, name) = name;
-        saver.end_table(SavedTable { database, name, columns, types, key }, [old, new]).await?;
+        let saved = SavedTable { database, name, columns, types, key, ..SavedTable::default() };
+        saver.end_table(saved, [old, new], &change.effects).await?;
     }
     saver.finish()
 }
 
-async fn open_session(instance: &Node) -> Result<Session> {
+pub(super) async fn open_session(instance: &Node) -> Result<Session> {
     // The limit applies to the results of functions too, in the sessions that begin afterwards.
     let raise = "SET GLOBAL max_allowed_packet = 1073741824";
     admin_session(instance).await?.run("preparing the comparison", raise).await?;

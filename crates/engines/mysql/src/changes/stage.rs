@@ -8,28 +8,29 @@ use crate::{
     connect::{LOCK_WAIT_TIMEOUT, Session, ident, server_error, sql_error},
     extract::qualified_name,
 };
-use mainstay_drivers::Result;
-use mainstay_engine_support::undo::Row;
+use mainstay_drivers::{Result, engine::Node};
+use mainstay_engine_support::undo::{Row, errors::busy};
 use mainstay_model::{Error, ErrorCode};
 use sqlx::Row as _;
 use sqlx_mysql::MySqlRow;
 
-pub(super) const ACTION: &str = "undoing the change";
+pub(super) const ACTION: &str = "restoring the rows";
 const STATEMENT_BYTES: usize = 1 << 20;
 
-/// A session of the cluster's user on the primary.
+/// A session of the cluster's user on the primary, or one in the instance of a backup.
 pub(super) struct Cluster {
     pub session: Session,
-    pub node_name: String,
-    pub max_packet_bytes: usize,
-}
-
-/// The error for a lock that a client holds. It is transient, so the step is retried.
-pub(super) fn busy(reason: &str) -> Error {
-    Error::unavailable(ErrorCode::TableBusy, format!("nothing was undone, as {reason}"))
+    node_name: String,
+    max_packet_bytes: usize,
 }
 
 impl Cluster {
+    pub async fn new(mut session: Session, node: &Node) -> Result<Cluster> {
+        let max_packet_bytes = session.scalar(ACTION, "SELECT @@max_allowed_packet").await?;
+        let max_packet_bytes = max_packet_bytes.parse().map_err(Error::internal)?;
+        Ok(Cluster { session, node_name: node.plan.name.clone(), max_packet_bytes })
+    }
+
     pub fn error(&self, e: &sqlx::Error) -> Error {
         const DEADLOCK: u16 = 1213;
         match server_error(e) {
@@ -78,8 +79,13 @@ impl Stage {
 
     /// Returns the condition that the row `l` has the values of `m`. Each pair is the index of a
     /// staged column, and the name of a live one.
-    pub fn matches<'a>(pairs: impl Iterator<Item = (usize, &'a String)>) -> String {
-        let equal = |(index, name): (usize, &String)| format!("l.{} = m.c{index}", ident(name));
+    pub fn matches<'a>(&self, pairs: impl Iterator<Item = (usize, &'a String)>) -> String {
+        let equal = |(index, name): (usize, &String)| {
+            let staged = format!("m.c{index}");
+            let live = self.fields[index].converted_to.as_ref();
+            let value = live.map(|column| column.comparable(&staged));
+            format!("l.{} = {}", ident(name), value.unwrap_or(staged))
+        };
         Vec::from_iter(pairs.map(equal)).join(" AND ")
     }
 
@@ -125,7 +131,7 @@ async fn insert(cluster: &mut Cluster, prefix: &str, tuples: &str) -> Result<()>
     // The server would close the connection without an explanation.
     if statement.len() >= cluster.max_packet_bytes {
         let message = format!(
-            "a row needs a statement of {} MB, and {} takes {} MB; increase max_allowed_packet for the undo",
+            "a row needs a statement of {} MB, and {} takes {} MB; increase max_allowed_packet until the rows are back",
             (statement.len() >> 20) + 1,
             cluster.node_name,
             cluster.max_packet_bytes >> 20

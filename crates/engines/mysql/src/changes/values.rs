@@ -1,9 +1,10 @@
 //! The form in which the values of a column are saved. It is exact, and is text wherever people
 //! would read the value as text. Sessions are in UTC, and accept invalid dates.
 
+use super::columns::Column;
 use crate::{
     connect::{ident, literal},
-    extract::{json, missing_rows::table::Column},
+    extract::json,
     migration::dump::statement::{Token, tokens},
 };
 use mainstay_drivers::Result;
@@ -42,6 +43,8 @@ enum Form {
 pub(super) struct Field {
     pub column: Column,
     form: Form,
+    /// The live column, if it has another type than the values.
+    pub converted_to: Option<Column>,
 }
 
 /// Returns a column's type without its length and attributes.
@@ -68,7 +71,26 @@ impl Field {
             _ if ROUND_TRIP_CHARSETS.contains(&column.charset.as_str()) => Form::Text,
             _ => Form::ConvertedText,
         };
-        Field { column: column.clone(), form }
+        Field { column: column.clone(), form, converted_to: None }
+    }
+
+    /// Describes a live column that gets the values of a backup's column. Without one, it counts as
+    /// generated, as the server gives it its default.
+    pub fn restored(live: &Column, former: Option<&Column>) -> Field {
+        match former {
+            None => Field::new(&Column { is_generated: true, ..live.clone() }),
+            Some(old) if live.is_generated || old.definition() == live.definition() => {
+                Field::new(live)
+            }
+            Some(old) => Field {
+                converted_to: Some(live.clone()),
+                ..Field::new(&Column {
+                    name: live.name.clone(),
+                    is_generated: false,
+                    ..old.clone()
+                })
+            },
+        }
     }
 
     pub fn has_members(&self) -> bool {

@@ -106,7 +106,7 @@ impl Checksum {
 }
 
 /// Returns the SQL expression for the checksum of these columns over all rows.
-pub(super) fn sum_expression(columns: &[Column]) -> String {
+fn sum_expression(columns: &[Column]) -> String {
     let values: String = columns
         .iter()
         .map(|column| format!(", IFNULL({}, 'null')", value_expression(column)))

@@ -18,7 +18,6 @@ mod driver;
 mod final_names;
 mod foreign_keys;
 pub(super) mod json;
-pub(super) mod missing_rows;
 mod objects;
 pub(super) mod rows;
 pub(super) mod sequences;
@@ -87,7 +86,10 @@ pub(super) fn qualified_name(database: &str, table: &str) -> String {
 }
 
 /// Lists the user tables of one database, or of all.
-async fn list_tables(session: &mut Session, only_database: Option<&str>) -> Result<Vec<Table<()>>> {
+pub(super) async fn list_tables(
+    session: &mut Session,
+    only_database: Option<&str>,
+) -> Result<Vec<Table<()>>> {
     let query = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME {FROM_USER_TABLES} ORDER BY TABLE_SCHEMA, TABLE_NAME"
     );
@@ -107,7 +109,7 @@ pub(super) fn new_table(schema: &str, name: &str) -> Table<()> {
 }
 
 /// Finds a table by the name that a user typed, with or without its database and backticks.
-fn find_table<'a>(
+pub(super) fn find_table<'a>(
     typed: &str,
     candidates: &'a [Table<()>],
     default_database: &str,

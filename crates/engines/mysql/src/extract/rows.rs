@@ -193,18 +193,6 @@ impl RowWriter<'_> {
         table: &str,
         progress: &Progress,
     ) -> Result<()> {
-        self.copy_batches(source, database, table, &[], progress).await
-    }
-
-    /// Like [`Self::copy_rows`], but runs the statements `after_batch` after each `INSERT`.
-    pub(super) async fn copy_batches(
-        &mut self,
-        source: &mut Session,
-        database: &str,
-        table: &str,
-        after_batch: &[String],
-        progress: &Progress,
-    ) -> Result<()> {
         let mut columns = read_columns(source, database, table).await?;
         columns.retain(|column| !column.is_generated);
         let prefix = insert_prefix(&self.table, &columns);
@@ -235,7 +223,6 @@ impl RowWriter<'_> {
                         progress,
                     )
                     .await?;
-                    self.session.run_all(ACTION, after_batch).await?;
                     statement.truncate(prefix.len());
                 } else {
                     statement.push_str(", ");
@@ -252,7 +239,6 @@ impl RowWriter<'_> {
         }
         if statement.len() > prefix.len() {
             self.insert_batch(&statement, empty_enums, max_packet_bytes, progress).await?;
-            self.session.run_all(ACTION, after_batch).await?;
         }
         self.session.run(ACTION, COPY_SETTINGS).await
     }

@@ -20,8 +20,8 @@ pub(crate) type SequenceColumns = BTreeMap<(String, String), Vec<NumberedColumn>
 /// A column whose default is nothing but the next value of a sequence.
 pub(crate) struct NumberedColumn {
     /// The quoted name of the table whose rows are read.
-    pub table: String,
-    pub name: String,
+    table: String,
+    name: String,
     /// The maximum of its type, if that is an integer.
     highest: Option<i128>,
 }

@@ -7,7 +7,6 @@ use super::{
 };
 use crate::{
     Postgres,
-    connect::cluster_database,
     extract::undo,
     next_timeline::{read_history, switch_points},
 };
@@ -115,7 +114,6 @@ impl ChangeLog for Postgres {
             }
             None => source.begin(to.bytes).await?,
         };
-        state.tracker.own_database = cluster_database(node).into();
         let spool = source.spool;
         let to = to.bytes;
         let read = move || {

@@ -6,14 +6,13 @@ use super::{
     ddl::Ddl,
     wal::heap::Counts,
 };
+use mainstay_engine_support::tables::is_internal_name;
 use mainstay_model::change::{Effect, EffectKind};
 use std::{
     cell::Cell,
     collections::{BTreeMap, BTreeSet},
 };
 
-/// The start of the names of Mainstay's own databases, schemas and tables.
-pub const OWN_PREFIX: &str = "mainstay_";
 /// The schema and the names of the tables with which `pg_repack` rewrites others.
 const REPACK_SCHEMA: &str = "repack";
 const REPACK_PREFIXES: [&str; 2] = ["log_", "table_"];
@@ -93,8 +92,7 @@ impl<'a> View<'a> {
         let table = self.table(when, oid)?;
         let schema = self.schema(when, table)?.name();
         let name = table.name();
-        let is_hidden = schema.starts_with(OWN_PREFIX)
-            || name.starts_with(OWN_PREFIX)
+        let is_hidden = is_internal_name(&schema)
             || schema == REPACK_SCHEMA && REPACK_PREFIXES.iter().any(|p| name.starts_with(p))
             || self.is_timescale(when, self.root(when, oid));
         (!is_hidden).then(|| format!("{schema}.{name}"))

@@ -5,7 +5,7 @@ use super::{
     commit_name::CommitName,
     database::{Database, SHARED},
     ddl::{Action, Ddl, Edit},
-    effects::{self, FileCounts, OWN_PREFIX},
+    effects::{self, FileCounts},
     wal::{
         bytes::u32_at,
         heap::{Counts, NewTuple, Place, tuple_writes},
@@ -15,6 +15,7 @@ use super::{
     },
 };
 use mainstay_drivers::Result;
+use mainstay_engine_support::tables::is_internal_name;
 use mainstay_model::{
     Error, ErrorCode, Time,
     change::{Change, Effect},
@@ -47,9 +48,6 @@ impl<'de> Deserialize<'de> for OpenCounts {
 #[derive(Default, Serialize, Deserialize)]
 pub struct Tracker {
     pub major: u32,
-    /// The cluster's own database, which is listed whatever its name is.
-    #[serde(skip)]
-    pub own_database: String,
     pub databases: BTreeMap<u32, Database>,
     /// Transactions before this one may have begun before reading did.
     pub first_xid: Option<u32>,
@@ -281,9 +279,7 @@ impl Tracker {
         name: &mut CommitName,
         change: &mut Change,
     ) {
-        let listed_name = |row: &Row| {
-            Some(row.name()).filter(|n| !n.starts_with(OWN_PREFIX) || *n == self.own_database)
-        };
+        let listed_name = |row: &Row| Some(row.name()).filter(|n| !is_internal_name(n));
         let shared = self.databases.entry(SHARED).or_default();
         let database_name = shared.rows(Catalog::Database).by_oid(oid).map(listed_name);
         shared.is_stale |=

@@ -14,14 +14,9 @@ use mainstay_model::{Secret, credentials::Credentials};
 
 const ACTION: &str = "creating a login for the restore";
 
-/// Selects the roles in `$1` that the delegate may be a member of.
-const USABLE_ROLES: &str = "
-SELECT quote_ident(rolname)
-FROM pg_roles
-WHERE rolname::text = ANY ($1::text[])
-    AND NOT rolsuper
-    AND NOT rolreplication
-    AND rolname !~ '^(pg_|mainstay_.*_login$)'";
+/// The condition on a row of `pg_roles` that the delegate may be a member of that role.
+pub(super) const IS_USABLE: &str =
+    "NOT rolsuper AND NOT rolreplication AND rolname !~ '^(pg_|mainstay_.*_login$)'";
 
 /// Selects the owners of the database and of the objects in it.
 const ALL_OWNERS: &str = "
@@ -34,13 +29,13 @@ pub(super) enum Task<'a> {
     /// It creates or attaches a table, with the rights of the cluster's user, of all owners in the
     /// database, and of these roles.
     Tables { roles: &'a [String] },
-    /// It inserts rows, with the rights of these roles only. Its sessions fire no ordinary triggers,
-    /// and so check no foreign keys.
-    Rows { roles: &'a [String], bypasses_policies: bool },
+    /// It writes rows, and gets the rights for each table later. Its sessions fire no ordinary
+    /// triggers, and so check no foreign keys.
+    Rows,
 }
 
 /// Returns the delegate's name. `stage` is the unique name of this restore's temporary objects, and
-/// begins with `mainstay_`. So [`USABLE_ROLES`] leaves out the delegates of other restores.
+/// begins with `mainstay_`. So [`IS_USABLE`] leaves out the delegates of other restores.
 pub(super) fn role_name(stage: &str) -> String {
     format!("{stage}_login")
 }
@@ -57,29 +52,29 @@ pub(super) async fn create(
     drop_role(&admin, stage).await?;
     let name = role_name(stage);
     let role = ident(&name);
-    let (wanted, attributes, privilege) = match task {
+    let password = Secret::new(format!("{:032x}", rand::random::<u128>()));
+    let mut statements = vec![role_statement("CREATE", &name, "LOGIN", &password).await?];
+    let mut privileges = vec!["CONNECT"];
+    match task {
         Task::Tables { roles } => {
             let mut owners: Vec<String> =
                 admin.query_scalar(ALL_OWNERS, &[]).await.map_err(sql(ACTION))?;
             owners.push(target.plan.accounts.user.user.clone());
             owners.extend_from_slice(roles);
-            (owners, "LOGIN", "CREATE")
+            let query = format!(
+                "SELECT quote_ident(rolname) FROM pg_roles WHERE rolname::text = ANY ($1::text[]) AND {IS_USABLE}"
+            );
+            let usable: Vec<String> =
+                admin.query_scalar(&query, &[&owners]).await.map_err(sql(ACTION))?;
+            statements.extend(usable.iter().map(|owner| format!("GRANT {owner} TO {role}")));
+            privileges.push("CREATE");
         }
-        Task::Rows { roles, bypasses_policies } => {
-            let attributes = if bypasses_policies { "LOGIN BYPASSRLS" } else { "LOGIN" };
-            (roles.to_vec(), attributes, "TEMPORARY")
+        Task::Rows => {
+            statements.push(format!("ALTER ROLE {role} SET session_replication_role = replica"));
         }
-    };
-    let usable: Vec<String> =
-        admin.query_scalar(USABLE_ROLES, &[&wanted]).await.map_err(sql(ACTION))?;
-    let password = Secret::new(format!("{:032x}", rand::random::<u128>()));
-    let mut statements = vec![role_statement("CREATE", &name, attributes, &password).await?];
-    statements.extend(usable.iter().map(|owner| format!("GRANT {owner} TO {role}")));
-    if matches!(task, Task::Rows { .. }) {
-        statements.push(format!("ALTER ROLE {role} SET session_replication_role = replica"));
     }
     admin.batch_execute(&statements.join(";\n")).await.map_err(sql(ACTION))?;
-    for privilege in ["CONNECT", privilege] {
+    for privilege in privileges {
         const HAS: &str =
             "SELECT has_database_privilege($1::text::name, current_database(), $2::text)";
         let has: bool =

@@ -5,7 +5,7 @@
 //! and `pg_restore` copy that schema into the cluster, and one transaction then moves the table to
 //! its final schema.
 //!
-//! [`missing_rows`] adds rows to live tables instead, and [`undo`] reverts those of one change.
+//! [`undo`] reverts the rows of one change in live tables instead, or adds those that they lack.
 
 mod browse;
 mod catalogue;
@@ -17,7 +17,6 @@ mod driver;
 mod final_schema;
 pub(crate) mod find;
 mod links;
-mod missing_rows;
 mod readers;
 mod rows;
 mod staging;

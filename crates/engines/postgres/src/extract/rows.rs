@@ -12,6 +12,11 @@ use mainstay_model::{Error, error::sanitize, text::pluralize};
 
 const ACTION: &str = "comparing the rows";
 
+/// These undo the settings that are stored for a user or a database.
+pub(super) const OVERRIDES: &str = "SET ROLE NONE; SET default_transaction_read_only = off; SET idle_in_transaction_session_timeout = 0;
+    SET idle_session_timeout = 0; SET standard_conforming_strings = on;
+    SELECT set_config(name, '0', false) FROM pg_settings WHERE name = 'transaction_timeout'";
+
 /// Compares all tables in the staging `schema` and those of its partitions, or else in the database.
 /// Returns their number of rows, and a note for each table whose generated columns differ. The user
 /// of `target` must own the copy.
@@ -111,9 +116,6 @@ async fn query_checksum(session: &Session, query: &str) -> Result<Checksum> {
 /// Connects as the cluster's user, and overrides the settings that are stored for that user or the
 /// database.
 pub(super) async fn owner_session(mut node: Node, database: &str) -> Result<Session> {
-    const OVERRIDES: &str = "SET ROLE NONE; SET default_transaction_read_only = off; SET idle_in_transaction_session_timeout = 0;
-        SET idle_session_timeout = 0; SET standard_conforming_strings = on;
-        SELECT set_config(name, '0', false) FROM pg_settings WHERE name = 'transaction_timeout'";
     node.plan.accounts.user.database = Some(database.into());
     let session = as_owner(&node).await?;
     session

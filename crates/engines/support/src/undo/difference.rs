@@ -5,11 +5,14 @@
 
 use super::{
     display::{Names, RowList},
-    rows::{RowFile, RowReader, decode, values},
+    rows::{RowFile, RowReader, collect_batch, decode, size, values},
     rule::RowChange,
 };
 use mainstay_drivers::{Result, changes::SAMPLE_FILE, files};
-use mainstay_model::Error;
+use mainstay_model::{
+    Error,
+    change::{Effect, EffectKind},
+};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::HashMap,
@@ -26,8 +29,19 @@ const MAX_DEPTH: u32 = 3;
 /// The sample has this many rows of each kind of change, for each table.
 const SAMPLE_ROWS: usize = 50;
 
+/// Whether the change has given rows other keys. Each then seems to be a deleted and an inserted row.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Moves {
+    #[default]
+    None,
+    /// The inserted rows have the content of the deleted ones.
+    SameContent,
+    /// Nothing shows which row has got which key.
+    Untraceable,
+}
+
 /// A table as it was at the time of the change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedTable {
     pub database: String,
     /// The name, as an effect has it.
@@ -38,9 +52,47 @@ pub struct SavedTable {
     pub types: Vec<String>,
     /// The indexes of the columns of the key by which rows are compared.
     pub key: Vec<usize>,
+    /// The indexes of the columns that get their values from the server, whatever is saved for them.
+    pub computed: Vec<usize>,
+    /// The number of saved rows in each phase. This and `moves` are set when the rows are saved.
+    pub rows: [u64; 3],
+    pub moves: Moves,
 }
 
 impl SavedTable {
+    pub(super) fn has(&self, phase: Phase) -> bool {
+        self.rows[phase as usize] > 0
+    }
+
+    /// The indexes of the columns by which a row is recognised under another key.
+    pub(super) fn content(&self) -> Vec<usize> {
+        let stamps = self.stamps();
+        let is_content = |index: &usize| !self.key.contains(index) && !stamps.contains(index);
+        (0..self.columns.len()).filter(is_content).collect()
+    }
+
+    /// Keys have changed if more rows are new than were inserted, and may have if some updates are
+    /// not accounted for. `is_balanced` says whether the new rows have the content of the deleted ones.
+    fn find_moves(&self, effects: &[Effect], is_balanced: bool) -> Moves {
+        let logged = |kind: EffectKind| {
+            let own = effects.iter().filter(|effect| {
+                effect.kind == kind
+                    && effect.database.as_ref() == Some(&self.database)
+                    && effect.table.as_ref() == Some(&self.name)
+            });
+            own.filter_map(|effect| effect.rows).sum::<u64>()
+        };
+        let [inserted, updated, deleted] = self.rows;
+        let has_moves =
+            inserted > logged(EffectKind::Inserted) || updated < logged(EffectKind::Updated);
+        match is_balanced {
+            _ if inserted == 0 || deleted == 0 => Moves::None,
+            true if has_moves || !self.content().is_empty() => Moves::SameContent,
+            false if has_moves => Moves::Untraceable,
+            _ => Moves::None,
+        }
+    }
+
     /// The indexes of the columns with the time of a row's last write, such as `updated_at`.
     pub(super) fn stamps(&self) -> Vec<usize> {
         let is_stamp = |(name, kind): (&String, &String)| {
@@ -70,7 +122,7 @@ pub(super) enum Phase {
 impl Phase {
     pub const ALL: [Phase; 3] = [Phase::Inserted, Phase::Updated, Phase::Deleted];
 
-    fn path(self, dir: &Path, table: usize) -> PathBuf {
+    pub fn path(self, dir: &Path, table: usize) -> PathBuf {
         dir.join(format!("{table}.{}", self as u8))
     }
 }
@@ -94,6 +146,12 @@ impl ChangeReader {
                 RowChange::Updated { before: row, after }
             }
         }))
+    }
+
+    pub fn next_batch(&mut self) -> Result<Option<Vec<RowChange>>> {
+        let both =
+            |change: &RowChange| change.before().into_iter().chain(change.after()).map(size).sum();
+        collect_batch(|| self.next(), both)
     }
 }
 
@@ -125,7 +183,12 @@ impl RowSaver {
     }
 
     /// Saves what differs between the two files. A table without a difference is left out.
-    pub async fn end_table(&mut self, table: SavedTable, states: [RowFile; 2]) -> Result<()> {
+    pub async fn end_table(
+        &mut self,
+        mut table: SavedTable,
+        states: [RowFile; 2],
+        effects: &[Effect],
+    ) -> Result<()> {
         states.into_iter().try_for_each(RowFile::close)?;
         let paths = self.state_paths();
         let create = |phase: Phase| RowFile::create(&phase.path(&self.dir, self.tables.len()));
@@ -134,15 +197,22 @@ impl RowSaver {
             inserted: create(Phase::Inserted)?,
             updated: create(Phase::Updated)?,
             deleted: create(Phase::Deleted)?,
-            differs: false,
+            content: table.content(),
+            hasher: RandomState::new(),
+            rows: [0; 3],
+            balance: 0,
         };
-        let compare = move || -> Result<bool> {
+        let compare = move || -> Result<([u64; 3], u64)> {
             comparison.compare(&paths, 0)?;
-            let Comparison { inserted, updated, deleted, differs, .. } = comparison;
+            let Comparison { inserted, updated, deleted, rows, balance, .. } = comparison;
             [inserted, updated, deleted].into_iter().try_for_each(RowFile::close)?;
-            Ok(differs)
+            Ok((rows, balance))
         };
-        if tokio::task::spawn_blocking(compare).await.map_err(Error::internal)?? {
+        let (rows, balance) =
+            tokio::task::spawn_blocking(compare).await.map_err(Error::internal)??;
+        table.rows = rows;
+        table.moves = table.find_moves(effects, balance == 0);
+        if rows != [0; 3] {
             self.tables.push(table);
         }
         Ok(())
@@ -170,10 +240,20 @@ struct Comparison {
     inserted: RowFile,
     updated: RowFile,
     deleted: RowFile,
-    differs: bool,
+    content: Vec<usize>,
+    hasher: RandomState,
+    rows: [u64; 3],
+    /// The sum of the hashes of the inserted rows' content, less that of the deleted rows.
+    balance: u64,
 }
 
 impl Comparison {
+    fn content_hash(&self, record: &[u8]) -> u64 {
+        let content =
+            values(record).enumerate().filter(|(at, _)| self.content.binary_search(at).is_ok());
+        self.hasher.hash_one(Vec::from_iter(content))
+    }
+
     fn key(&self, record: &[u8]) -> Vec<u8> {
         let mut key = vec![];
         for index in &self.key {
@@ -226,18 +306,23 @@ impl Comparison {
         let mut input = RowReader::open(after)?;
         while let Some(record) = input.next()? {
             match places.get(&self.key(&record)).and_then(|place| earlier[*place].take()) {
-                Some(old) if old == record => continue,
+                Some(old) if old == record => {}
                 Some(old) => {
                     self.updated.push_record(&old)?;
                     self.updated.push_record(&record)?;
+                    self.rows[Phase::Updated as usize] += 1;
                 }
-                None => self.inserted.push_record(&record)?,
+                None => {
+                    self.inserted.push_record(&record)?;
+                    self.rows[Phase::Inserted as usize] += 1;
+                    self.balance = self.balance.wrapping_add(self.content_hash(&record));
+                }
             }
-            self.differs = true;
         }
         for record in earlier.into_iter().flatten() {
             self.deleted.push_record(&record)?;
-            self.differs = true;
+            self.rows[Phase::Deleted as usize] += 1;
+            self.balance = self.balance.wrapping_sub(self.content_hash(&record));
         }
         Ok(())
     }
@@ -268,8 +353,8 @@ mod tests {
             }
             let columns = vec!["value".into(), "id".into()];
             let (database, name) = ("shop".into(), "orders".into());
-            let table = SavedTable { database, name, columns, types: vec![], key: vec![1] };
-            saver.end_table(table, files).await.unwrap();
+            let table = SavedTable { database, name, columns, key: vec![1], ..Default::default() };
+            saver.end_table(table, files, &[]).await.unwrap();
             saver.finish().unwrap();
             let [mut state, wanted] = states;
             for phase in Phase::ALL {

@@ -8,6 +8,7 @@ use mainstay_drivers::{Result, files};
 use mainstay_model::{
     Error,
     change::{ChangedRow, ChangedValue, EffectKind},
+    error::sanitize,
 };
 use std::{
     fs::File,
@@ -52,6 +53,11 @@ pub fn literal(value: Option<&[u8]>) -> String {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text,
     }
+}
+
+pub fn unique_key_note(table: &str, key: &str) -> String {
+    let [table, key] = [table, key].map(sanitize);
+    format!("{table} has no primary key, so its rows are compared by the unique key {key}")
 }
 
 /// The names that a row of one table is shown with.

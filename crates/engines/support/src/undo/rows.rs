@@ -14,6 +14,8 @@ pub type Row = Vec<Value>;
 
 const NULL: u32 = u32::MAX;
 const BUFFER_BYTES: usize = 64 << 10;
+pub(super) const BATCH_ROWS: usize = 5000;
+pub(super) const BATCH_BYTES: usize = 4 << 20;
 
 /// Writes rows to a file.
 pub struct RowFile {
@@ -91,4 +93,23 @@ pub(super) fn decode(record: &[u8]) -> Option<Row> {
 
 pub(super) fn select(row: &Row, columns: &[usize]) -> Row {
     columns.iter().map(|index| row[*index].clone()).collect()
+}
+
+pub(super) fn size(row: &Row) -> usize {
+    row.iter().flatten().map(Vec::len).sum()
+}
+
+/// Collects items until there are enough of them. Returns `None` if there is none.
+pub(super) fn collect_batch<T>(
+    mut next: impl FnMut() -> Result<Option<T>>,
+    size: impl Fn(&T) -> usize,
+) -> Result<Option<Vec<T>>> {
+    let mut batch = vec![];
+    let mut bytes = 0;
+    while batch.len() < BATCH_ROWS && bytes < BATCH_BYTES {
+        let Some(item) = next()? else { break };
+        bytes += size(&item);
+        batch.push(item);
+    }
+    Ok(Some(batch).filter(|batch| !batch.is_empty()))
 }

@@ -1,7 +1,7 @@
 //! The rule of an undo. It compares one row's states just before the change, just after it, and
 //! now.
 
-use super::rows::Row;
+use super::{live::Constraint, rows::Row};
 
 /// A row that the change has touched.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,11 +19,11 @@ pub(super) enum Reason {
     HasSuccessor,
     /// The change gave it another key, and it cannot get the former one back.
     KeepsNewKey,
-    /// The following three have the name of a foreign key, and the last one that of a constraint.
+    /// The following three have the name of a foreign key.
     IsReferredTo(String),
     LacksParent(String),
     HasOtherParent(String),
-    Refused(String),
+    Refused(Constraint),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -280,9 +280,8 @@ fn a_user_is_led_through(w: World) {
             "CREATE TABLE parts (item int REFERENCES items); ALTER TABLE parts OWNER TO pg_database_owner;
              UPDATE items SET price = 9",
         );
-        let refused =
-            w.m.try_cli(&["change", "undo", &is_listed("updated 3 rows of items"), "--yes"]);
-        assert!(refused.code != 0 && refused.err.contains("different owners"), "{refused:?}");
+        w.m.cli(&["change", "undo", &is_listed("updated 3 rows of items"), "--yes"]);
+        assert_eq!(shop.run("SELECT sum(price) FROM items").trim(), "53");
     }
 
     shop.run("TRUNCATE products; INSERT INTO products VALUES (9, 90)");

@@ -4,13 +4,11 @@ use super::{
     super::{
         PARTITION_TREE,
         find::{Table, TableKind, list_tables, table_kind},
-        missing_rows::{
-            keys::{UniqueKey, unique_keys},
-            table::{Column, read_columns},
-        },
         qualified,
     },
+    columns::{Column, read_columns},
     errors::ACTION,
+    keys::{UniqueKey, unique_keys},
 };
 use crate::{
     cells::Cells,
@@ -18,7 +16,7 @@ use crate::{
     migration::checksum::SETTINGS,
 };
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_engine_support::undo::{SavedTable, cannot_undo};
+use mainstay_engine_support::undo::{Purpose, SavedTable, cannot_undo};
 use mainstay_model::{
     Error, ErrorCode, ErrorKind,
     change::{Change, Effect, EffectKind},
@@ -30,15 +28,15 @@ use std::collections::BTreeSet;
 pub(super) const LOCK_TIMEOUT: &str = "SET lock_timeout = '10s'";
 
 /// `hooks` are the triggers and rules for writes, with the sessions in which they fire: `O` is
-/// ordinary ones, `R` those of replicas, and `A` all. The flags 28 of `tgtype` stand for `INSERT`,
-/// `DELETE` and `UPDATE`.
+/// ordinary ones, `R` those of replicas, and `A` all. With `$2`, only those for inserts count.
+/// The flags 4, 8 and 16 of `tgtype` stand for `INSERT`, `DELETE` and `UPDATE`.
 const PROPERTIES: &str = "
 , hooks (name, enabled) AS (
     SELECT format('trigger %I', tgname), tgenabled
     FROM pg_trigger
-    WHERE tgrelid IN (TABLE tree) AND NOT tgisinternal AND tgtype & 28 <> 0
+    WHERE tgrelid IN (TABLE tree) AND NOT tgisinternal AND tgtype & CASE WHEN $2 THEN 4 ELSE 28 END <> 0
     UNION
-    SELECT format('rule %I', rulename), ev_enabled FROM pg_rewrite WHERE ev_class = $1
+    SELECT format('rule %I', rulename), ev_enabled FROM pg_rewrite WHERE ev_class = $1 AND (ev_type = '3' OR NOT $2)
 )
 SELECT
     r.oid,
@@ -46,8 +44,6 @@ SELECT
     c.relkind = 'p',
     ARRAY(TABLE tree ORDER BY 1),
     ARRAY(SELECT relid::oid FROM pg_partition_ancestors(c.oid) WHERE relid <> c.oid),
-    pg_get_userbyid(c.relowner)::text,
-    c.relrowsecurity AND c.relforcerowsecurity,
     ARRAY(SELECT name FROM hooks WHERE enabled = 'O' ORDER BY 1),
     (SELECT min(name) FROM hooks WHERE enabled IN ('A', 'R'))
 FROM pg_class c JOIN pg_class r ON r.oid = coalesce(pg_partition_root(c.oid)::oid, c.oid)
@@ -64,8 +60,6 @@ pub(super) struct Definition {
     pub tree: Vec<u32>,
     /// The OIDs of the tables that it is a partition of.
     pub ancestors: Vec<u32>,
-    pub owner: String,
-    pub has_forced_policies: bool,
     /// The triggers and rules that an ordinary write would fire.
     pub hooks: Vec<String>,
     /// One that the undo would fire too.
@@ -94,14 +88,18 @@ pub(super) async fn admin_session(node: &Node, database: &str) -> Result<Session
 }
 
 /// Reads the tables with exactly these names.
-pub(super) async fn read_all(admin: &Session, names: &[&str]) -> Result<Vec<Definition>> {
+pub(super) async fn read_all(
+    admin: &Session,
+    names: &[&str],
+    purpose: Purpose,
+) -> Result<Vec<Definition>> {
     let all = list_tables(admin).await?;
     let mut definitions = vec![];
     for name in names {
         let named = Vec::from_iter(all.iter().filter(|table| table.full() == *name));
         let name = sanitize(name);
         definitions.push(match named[..] {
-            [table] => Definition::read(admin, table).await?,
+            [table] => Definition::read(admin, table, purpose).await?,
             [] => return Err(cannot_undo(format!("there is no table {name} any more"))),
             _ => return Err(cannot_undo(format!("several tables are named {name}"))),
         });
@@ -109,16 +107,8 @@ pub(super) async fn read_all(admin: &Session, names: &[&str]) -> Result<Vec<Defi
     Ok(definitions)
 }
 
-/// Returns the statement that lets the functions of checks and indexes find objects without their
-/// schemas.
-pub(super) fn set_search_path<'a>(tables: impl IntoIterator<Item = &'a Definition>) -> String {
-    let schemas = BTreeSet::from_iter(tables.into_iter().map(|t| t.table.quoted.0.as_str()));
-    let path = Vec::from_iter(["pg_catalog", "public"].into_iter().chain(schemas));
-    format!("SET search_path = {}", path.join(", "))
-}
-
 impl Definition {
-    async fn read(admin: &Session, table: &Table) -> Result<Definition> {
+    pub async fn read(admin: &Session, table: &Table, purpose: Purpose) -> Result<Definition> {
         let name = sanitize(&table.full());
         match table_kind(admin, table).await {
             Ok(TableKind::Plain | TableKind::Inherited) => {}
@@ -131,7 +121,9 @@ impl Definition {
             Err(e) => return Err(e),
         }
         let query = format!("WITH tree AS ({PARTITION_TREE}) {PROPERTIES}");
-        let row = admin.query_one(&query, &[&table.id]).await.map_err(sql(ACTION))?;
+        let only_inserts = purpose == Purpose::MissingRows;
+        let row =
+            admin.query_one(&query, &[&table.id, &only_inserts]).await.map_err(sql(ACTION))?;
         Ok(Definition {
             table: table.clone(),
             root: row.cell(0)?,
@@ -139,10 +131,8 @@ impl Definition {
             is_partitioned: row.cell(2)?,
             tree: row.cell(3)?,
             ancestors: row.cell(4)?,
-            owner: row.cell(5)?,
-            has_forced_policies: row.cell(6)?,
-            hooks: row.cell(7)?,
-            forced_hook: row.cell(8)?,
+            hooks: row.cell(5)?,
+            forced_hook: row.cell(6)?,
             columns: read_columns(admin, table.id).await?,
             unique_keys: unique_keys(admin, table.id).await?,
         })
@@ -197,6 +187,7 @@ impl Definition {
             types: saved.map(|column| column.kind.clone()).collect(),
             key: key.iter().filter_map(|name| columns.iter().position(|c| c == name)).collect(),
             columns,
+            ..SavedTable::default()
         })
     }
 }

@@ -1,14 +1,13 @@
 //! Explains the errors of an undo's statements.
 
 use crate::connect::{server_message, sql};
-use mainstay_engine_support::undo::cannot_undo;
-use mainstay_model::{Error, ErrorCode, error::sanitize};
+use mainstay_engine_support::undo::{cannot_undo, errors};
+use mainstay_model::{Error, error::sanitize};
 
-pub(super) const ACTION: &str = "undoing the change";
+pub(super) const ACTION: &str = "restoring the rows";
 
 pub(super) fn busy() -> Error {
-    let message = "nothing was undone, as other transactions lock or alter the tables; try again";
-    Error::unavailable(ErrorCode::TableBusy, message)
+    errors::busy("other transactions lock or alter the tables; try again")
 }
 
 /// Returns a converter for the error of a statement about the rows of `table`.

@@ -1,8 +1,9 @@
-//! Reads the foreign keys from and to the saved tables, and finds the values that break one.
+//! Reads the foreign keys from and to the saved tables, and builds the lookups of their rows.
 
 use super::{
+    columns::printed,
     errors::ACTION,
-    statements::{LiveTable, Statement, given_rows, list},
+    statements::{LiveTable, Statement, given_rows},
 };
 use crate::{
     cells::Cells,
@@ -14,6 +15,7 @@ use mainstay_model::error::sanitize;
 
 /// Selects the foreign keys that involve one of the tables `$1`, except those that the server has
 /// derived for partitions. Versions before 18 lack some columns, so those are read through JSON.
+/// A domain is replaced by its base type, as its checks are the code of one owner.
 const FOREIGN_KEYS: &str = "
 WITH operators AS NOT MATERIALIZED (
     SELECT oid, format('OPERATOR(%s.%s)', oprnamespace::regnamespace, oprname) AS name FROM pg_operator
@@ -23,10 +25,8 @@ SELECT
     k.confmatchtype = 'f',
     coalesce((to_jsonb(k) ->> 'conperiod')::bool, false),
     a.types, a.parent_operators, a.child_operators, a.is_null_by_default,
-    c.oid, concat(CASE WHEN c.relkind <> 'p' THEN 'ONLY ' END, c.oid::regclass), a.child_columns,
-    pg_get_userbyid(c.relowner)::text, c.relrowsecurity AND c.relforcerowsecurity,
-    p.oid, concat(CASE WHEN p.relkind <> 'p' THEN 'ONLY ' END, p.oid::regclass), a.parent_columns,
-    pg_get_userbyid(p.relowner)::text, p.relrowsecurity AND p.relforcerowsecurity
+    c.oid, c.oid::regclass::text, c.relkind = 'p', a.child_columns,
+    p.oid, p.oid::regclass::text, p.relkind = 'p', a.parent_columns
 FROM pg_constraint k
 JOIN pg_class c ON c.oid = k.conrelid
 JOIN pg_class p ON p.oid = k.confrelid,
@@ -34,7 +34,13 @@ JOIN pg_class p ON p.oid = k.confrelid,
         SELECT
             array_agg(ca.attname::text ORDER BY n) AS child_columns,
             array_agg(pa.attname::text ORDER BY n) AS parent_columns,
-            array_agg(format_type(pa.atttypid, -1) ORDER BY n) AS types,
+            array_agg((
+                WITH RECURSIVE bases (id, depth) AS (
+                    SELECT pa.atttypid, 0
+                    UNION ALL SELECT typbasetype, depth + 1 FROM bases JOIN pg_type b ON b.oid = id WHERE b.typtype = 'd'
+                )
+                SELECT format_type(id, -1) FROM bases ORDER BY depth DESC LIMIT 1
+            ) ORDER BY n) AS types,
             array_agg((SELECT name FROM operators WHERE oid = k.conppeqop[n]) ORDER BY n) AS parent_operators,
             array_agg((SELECT name FROM operators WHERE oid = k.conpfeqop[n]) ORDER BY n) AS child_operators,
             bool_and(NOT ca.atthasdef AND ca.attidentity = '' AND t.typdefault IS NULL) AS is_null_by_default
@@ -55,23 +61,30 @@ type SavedEnd = Option<(usize, Vec<usize>)>;
 /// The table that refers, or the one that is referred to.
 #[derive(PartialEq)]
 pub(super) struct End {
-    id: u32,
-    /// The table for a statement, without the tables that inherit from it.
-    rows: String,
-    columns: Vec<String>,
-    pub owner: String,
-    pub has_forced_policies: bool,
+    pub id: u32,
+    /// The quoted name, with the schema.
+    pub name: String,
+    is_partitioned: bool,
+    pub columns: Vec<String>,
 }
 
 impl End {
     fn from_row(row: &tokio_postgres::Row, first: usize) -> Result<End> {
         Ok(End {
             id: row.cell(first)?,
-            rows: row.cell(first + 1)?,
-            columns: row.cell(first + 2)?,
-            owner: row.cell(first + 3)?,
-            has_forced_policies: row.cell(first + 4)?,
+            name: row.cell(first + 1)?,
+            is_partitioned: row.cell(first + 2)?,
+            columns: row.cell(first + 3)?,
         })
+    }
+
+    /// Returns the keyword that leaves out the tables that inherit from it.
+    pub fn only(&self) -> &'static str {
+        if self.is_partitioned { "" } else { "ONLY" }
+    }
+
+    fn rows(&self) -> String {
+        format!("{} {}", self.only(), self.name)
     }
 
     /// Returns the indexes of its columns in a saved table, if it has all of them.
@@ -79,10 +92,9 @@ impl End {
         self.columns.iter().map(|name| table.index(name)).collect()
     }
 
-    fn matches(&self, condition: impl Fn(usize, String) -> String) -> String {
-        let conditions = self.columns.iter().map(|name| format!("l.{}", ident(name))).enumerate();
-        let conditions = Vec::from_iter(conditions.map(|(index, name)| condition(index, name)));
-        format!("SELECT FROM {} l WHERE {}", self.rows, conditions.join(" AND "))
+    fn conditions(&self, condition: impl Fn(usize, String) -> String) -> Vec<String> {
+        let columns = self.columns.iter().map(|name| format!("l.{}", ident(name))).enumerate();
+        columns.map(|(index, name)| condition(index, name)).collect()
     }
 }
 
@@ -115,7 +127,7 @@ pub(super) async fn read(admin: &Session, tables: &[LiveTable]) -> Result<Vec<Re
             child_operators: row.cell(5)?,
             is_null_by_default: row.cell(6)?,
             child: End::from_row(row, 7)?,
-            parent: End::from_row(row, 12)?,
+            parent: End::from_row(row, 11)?,
         })
     };
     admin.query(FOREIGN_KEYS, &[&oids]).await.map_err(sql(ACTION))?.iter().map(reference).collect()
@@ -139,6 +151,8 @@ impl Reference {
                 name: self.name.clone(),
                 child: child.clone(),
                 parent: parent.clone(),
+                parent_name: self.parent.name.clone(),
+                parent_columns: self.parent.columns.clone(),
             }));
         }
         Ok(keys)
@@ -179,25 +193,55 @@ impl Reference {
         rows.iter().any(|row| (1..indexes.len()).contains(&nulls(row)))
     }
 
-    /// Selects the number of each given value that a child has and no parent does. It locks the
-    /// parents as the server would do. The child's columns may have no index, so they are joined.
-    pub fn find_orphans(&self) -> Statement {
+    fn value(&self, index: usize) -> String {
+        format!("m.v{index}::{}", self.types[index])
+    }
+
+    /// With `locks`, it locks the parents as the server would do.
+    pub fn read_parents(&self, columns: &[String], locks: bool) -> Statement {
+        let operators = &self.parent_operators;
+        let conditions =
+            self.parent.conditions(|i, name| format!("{name} {} {}", operators[i], self.value(i)));
+        let lock = if locks { "FOR KEY SHARE" } else { "" };
+        parents_query(&self.parent.rows(), &conditions, columns, lock)
+    }
+
+    /// Selects the number of each given value that a child has. Its columns may have no index, so
+    /// they are joined.
+    pub fn find_children(&self) -> Statement {
         let columns = Vec::from_iter(0..self.types.len());
-        let value = |index: usize| format!("m.v{index}::{}", self.types[index]);
+        let operators = &self.child_operators;
+        let conditions =
+            self.child.conditions(|i, name| format!("{} {} {name}", self.value(i), operators[i]));
         let sql = format!(
-            "WITH lacking AS MATERIALIZED (
-                 SELECT n, {} FROM {} WHERE NOT EXISTS ({} OFFSET 0 FOR KEY SHARE)
-             )
-             SELECT n FROM lacking m WHERE EXISTS ({})",
-            list(columns.iter().map(|index| format!("{} AS v{index}", value(*index)))),
+            "SELECT m.n FROM {} WHERE EXISTS (SELECT FROM {} l WHERE {})",
             given_rows(&columns),
-            self.parent.matches(|i, name| format!(
-                "{name} {} {}",
-                self.parent_operators[i],
-                value(i)
-            )),
-            self.child.matches(|i, name| format!("m.v{i} {} {name}", self.child_operators[i]))
+            self.child.rows(),
+            conditions.join(" AND ")
         );
         Statement { sql, columns }
     }
+}
+
+/// Selects the number of each given value that has a parent in `rows`, and hashes of its `columns`.
+/// There is one condition for each value.
+pub(super) fn parents_query(
+    rows: &str,
+    conditions: &[String],
+    columns: &[String],
+    lock: &str,
+) -> Statement {
+    let hash = |name: &String| {
+        let text = printed(&format!("l.{}", ident(name)));
+        let bytes = format!("pg_catalog.convert_to({text}, pg_catalog.getdatabaseencoding())");
+        format!("pg_catalog.encode(pg_catalog.sha256({bytes}), 'hex')")
+    };
+    let hashes = Vec::from_iter(columns.iter().map(hash)).join(", ");
+    let columns = Vec::from_iter(0..conditions.len());
+    let sql = format!(
+        "SELECT m.n, found.* FROM {}, LATERAL (SELECT {hashes} FROM {rows} l WHERE {} LIMIT 1 {lock}) found",
+        given_rows(&columns),
+        conditions.join(" AND ")
+    );
+    Statement { sql, columns }
 }

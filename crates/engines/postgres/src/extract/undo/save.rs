@@ -5,13 +5,9 @@
 //! are compared. Just the other rows are printed.
 
 use super::{
-    super::missing_rows::{
-        sequences::{SequencePosition, positions},
-        staged::printed,
-    },
-    definition::{
-        Definition, LOCK_TIMEOUT, admin_session, changed_tables, read_all, set_search_path,
-    },
+    columns::printed,
+    definition::{Definition, LOCK_TIMEOUT, admin_session, changed_tables, read_all},
+    sequences::{SavedSequences, positions},
 };
 use crate::{
     cells::Cells,
@@ -22,17 +18,19 @@ use crate::{
 };
 use futures::TryStreamExt;
 use mainstay_drivers::{Result, engine::Node, files::unblocked, progress::Progress};
-use mainstay_engine_support::undo::{RowFile, RowSaver};
+use mainstay_engine_support::undo::{Purpose, RowFile, RowSaver};
 use mainstay_model::{Error, change::Change, error::sanitize};
-use std::{collections::BTreeMap, fmt::Write, path::Path, pin::pin};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write,
+    path::Path,
+    pin::pin,
+};
 
 const ACTION: &str = "reading the restored rows";
 const SEQUENCES_FILE: &str = "sequences.json";
 /// The places of this many pages are compared at a time.
 const PAGES_PER_QUERY: usize = 2048;
-
-/// The positions of the sequences just before the change, by the name of their table.
-pub(super) type SavedSequences = BTreeMap<String, Vec<SequencePosition>>;
 
 pub(super) async fn saved_sequences(dir: &Path) -> Result<SavedSequences> {
     let json = unblocked::read(dir.join(SEQUENCES_FILE)).await?;
@@ -89,7 +87,7 @@ pub(crate) async fn save(
             }
             let found = positions(&before.admin, old.root, &old.root_name).await?;
             sequences.insert(table.name.clone(), found);
-            saver.end_table(table, files).await?;
+            saver.end_table(table, files, &change.effects).await?;
         }
     }
     let json = serde_json::to_vec(&sequences).map_err(Error::internal)?;
@@ -139,17 +137,31 @@ fn differences(mut first: Vec<Place>, mut second: Vec<Place>) -> [Vec<Place>; 2]
     [only_first, only_second]
 }
 
+/// Opens a session that prints the rows of these tables in a restored instance. The functions of
+/// their indexes often name objects without their schemas.
+pub(super) async fn open_reader(
+    node: &Node,
+    database: &str,
+    tables: &[Definition],
+) -> Result<Session> {
+    let reader = Reader::open(node, &Name::new(database.as_bytes())).await?.session;
+    let schemas = BTreeSet::from_iter(tables.iter().map(|table| table.table.quoted.0.as_str()));
+    let path = Vec::from_iter(["pg_catalog", "public"].into_iter().chain(schemas)).join(", ");
+    let settings = format!(
+        "{SETTINGS} SET search_path = {path}; {LOCK_TIMEOUT}; SET jit = off;
+         SET max_parallel_workers_per_gather = 0"
+    );
+    reader.batch_execute(&settings).await.map_err(sql(ACTION))?;
+    Ok(reader)
+}
+
 impl Instance {
     async fn open(node: &Node, database: &str, names: &[&str]) -> Result<Instance> {
+        const BY_PLACES: &str = "SET enable_seqscan = off; SET enable_tidscan = on";
         let admin = admin_session(node, database).await?;
-        let tables = read_all(&admin, names).await?;
-        let reader = Reader::open(node, &Name::new(database.as_bytes())).await?.session;
-        let settings = format!(
-            "{SETTINGS} {}; {LOCK_TIMEOUT}; SET jit = off; SET enable_seqscan = off;
-             SET enable_tidscan = on; SET max_parallel_workers_per_gather = 0",
-            set_search_path(&tables)
-        );
-        reader.batch_execute(&settings).await.map_err(sql(ACTION))?;
+        let tables = read_all(&admin, names, Purpose::Undo).await?;
+        let reader = open_reader(node, database, &tables).await?;
+        reader.batch_execute(BY_PLACES).await.map_err(sql(ACTION))?;
         Ok(Instance { admin, reader, tables })
     }
 

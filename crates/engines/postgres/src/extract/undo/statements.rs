@@ -3,21 +3,71 @@
 //! A statement gets one array of texts for each column that it needs, and sees them as the rows `m`.
 
 use super::{
-    super::missing_rows::{
-        constraints::conflicts_query, keys::UniqueKey, staged::printed, table::Column,
-    },
+    columns::{Column, printed},
     definition::Definition,
+    keys::UniqueKey,
 };
-use crate::connect::{ident, literal};
+use crate::{
+    cells::Cells,
+    connect::{Session, ident, literal},
+};
 use mainstay_drivers::Result;
-use mainstay_engine_support::undo::{SavedTable, Write};
-use mainstay_model::error::sanitize;
+use mainstay_engine_support::undo::{Purpose, Row, SavedTable, Write, cannot_undo};
+use mainstay_model::{Error, error::sanitize};
 use std::collections::{BTreeMap, BTreeSet};
+use tokio_postgres::types::{ToSql, Type};
 
 /// A statement, and the indexes of the values that are its parameters.
 pub(super) struct Statement {
     pub sql: String,
     pub columns: Vec<usize>,
+}
+
+impl Statement {
+    /// Runs it with the values of one or two lists of rows. The indexes of the second list's values
+    /// follow those of the first. The outer error is none of the server's.
+    pub async fn run(
+        &self,
+        session: &Session,
+        lists: &[&[&Row]],
+    ) -> Result<std::result::Result<Vec<tokio_postgres::Row>, tokio_postgres::Error>> {
+        let width = lists[0].first().map_or(usize::MAX, |row| row.len());
+        let mut arrays: Vec<Vec<Option<&str>>> = vec![];
+        for index in &self.columns {
+            let rows = lists[index / width].iter();
+            let texts =
+                rows.map(|row| row[index % width].as_deref().map(str::from_utf8).transpose());
+            arrays.push(texts.collect::<std::result::Result<_, _>>().map_err(Error::internal)?);
+        }
+        let mut parameters: Vec<(&(dyn ToSql + Sync), Type)> = vec![];
+        for array in &arrays {
+            parameters.push((array, Type::TEXT_ARRAY));
+        }
+        Ok(session.query_typed(&self.sql, &parameters).await)
+    }
+}
+
+/// Returns the texts of a result row, from the one with the index `first` on.
+pub(super) fn values(row: &tokio_postgres::Row, first: usize) -> Result<Row> {
+    (first..row.len()).map(|index| Ok(row.cell::<Option<&str>>(index)?.map(Vec::from))).collect()
+}
+
+/// Assigns result rows, which begin with a number `m.n`, to the `count` given rows.
+pub(super) fn rows_by_number(
+    found: &[tokio_postgres::Row],
+    count: usize,
+) -> Result<Vec<Option<Row>>> {
+    let mut rows = vec![None; count];
+    for row in found {
+        let index = usize::try_from(row.cell::<i64>(0)? - 1).ok();
+        let Some(entry) = index.and_then(|index| rows.get_mut(index)) else {
+            return Err(Error::internal("PostgreSQL sent a row that was not asked for"));
+        };
+        if entry.replace(values(row, 1)?).is_some() {
+            return Err(cannot_undo("a table would have two rows with the same key"));
+        }
+    }
+    Ok(rows)
 }
 
 /// Returns the rows `m`, with the column `v{index}` for each parameter, and their numbers as `n`.
@@ -38,21 +88,20 @@ pub(super) struct LiveTable {
     /// The live key that has the columns of the saved one.
     pub key: UniqueKey,
     /// The value that each column has in the rows that are older than the column.
-    initial_values: BTreeMap<String, String>,
+    pub initial_values: BTreeMap<String, String>,
+    /// The saved types that the cluster has, so that a value can be converted back to them.
+    pub known_types: Vec<String>,
 }
 
 impl LiveTable {
     /// Fails unless the table still has the saved columns, types and key.
-    pub fn new(
-        definition: Definition,
-        saved: &SavedTable,
-        initial_values: BTreeMap<String, String>,
-    ) -> Result<LiveTable> {
+    pub fn new(definition: Definition, saved: &SavedTable, purpose: Purpose) -> Result<LiveTable> {
         definition.require_writable()?;
         for (index, (name, kind)) in saved.columns.iter().zip(&saved.types).enumerate() {
             let shown = sanitize(name);
             let reason = match definition.column(name) {
                 None => format!("has no column {shown} any more"),
+                Some(_) if purpose == Purpose::MissingRows => continue,
                 Some(live) if live.kind != *kind => {
                     let [now, then] = [&live.kind, kind].map(|kind| sanitize(kind));
                     format!("has its column {shown} with the type {now} now, and not {then}")
@@ -69,7 +118,13 @@ impl LiveTable {
             |key: &&UniqueKey| BTreeSet::from_iter(key.columns.iter().flatten()) == wanted;
         let key = definition.unique_keys.iter().find(is_same).cloned();
         let key = key.ok_or_else(|| definition.refusal("has another key now"))?;
-        Ok(LiveTable { definition, saved: saved.clone(), key, initial_values })
+        Ok(LiveTable {
+            definition,
+            saved: saved.clone(),
+            key,
+            initial_values: BTreeMap::new(),
+            known_types: vec![],
+        })
     }
 
     pub fn index(&self, column: &str) -> Option<usize> {
@@ -92,8 +147,34 @@ impl LiveTable {
         ident(&self.saved.columns[index])
     }
 
+    /// The live type of a saved column.
+    fn kind(&self, index: usize) -> &str {
+        self.definition.column(&self.saved.columns[index]).map_or("", |column| &column.kind)
+    }
+
     fn value(&self, index: usize) -> String {
-        format!("m.v{index}::{}", self.saved.types[index])
+        format!("m.v{index}::{}", self.kind(index))
+    }
+
+    /// Prints a column of the live row `l`. A value of another type is converted back, if possible.
+    fn stored(&self, index: usize) -> String {
+        let text = printed(&format!("l.{}", self.name(index)));
+        let former = &self.saved.types[index];
+        let is_converted = self.kind(index) != former && self.kind(index) != "jsonb";
+        match is_converted && self.known_types.contains(former) {
+            true => printed(&format!("{text}::{former}")),
+            false => text,
+        }
+    }
+
+    /// Puts the given text in place of what was converted to `jsonb`, which keeps all meaning.
+    pub fn restore_jsonb(&self, mut stored: Row, given: &Row) -> Row {
+        for (index, former) in self.saved.types.iter().enumerate() {
+            if former != "jsonb" && self.kind(index) == "jsonb" {
+                stored[index].clone_from(&given[index]);
+            }
+        }
+        stored
     }
 
     /// Returns the condition that the live row `l` has the key of the row `m`.
@@ -107,12 +188,11 @@ impl LiveTable {
 
     /// Selects the number of each given row that has a live one, and then the live values.
     /// `OFFSET 0` makes the server look up each key, and not read the table for each batch.
-    pub fn read(&self, locks: bool) -> Statement {
-        let indexes = 0..self.saved.columns.len();
+    pub fn read(&self, columns: &[usize], locks: bool) -> Statement {
         let sql = format!(
             "SELECT m.n, found.* FROM {}, LATERAL (SELECT {} FROM {} l WHERE {} OFFSET 0 {}) found",
             given_rows(&self.saved.key),
-            list(indexes.map(|i| format!("{} AS v{i}", printed(&format!("l.{}", self.name(i)))))),
+            list(columns.iter().map(|index| format!("{} AS v{index}", self.stored(*index)))),
             self.definition.own_rows(),
             self.has_key(),
             if locks { "FOR UPDATE" } else { "" }
@@ -120,35 +200,56 @@ impl LiveTable {
         Statement { sql, columns: self.saved.key.clone() }
     }
 
+    /// An insert returns the stored values, and a deletion the numbers of its rows.
     pub fn write(&self, write: Write<'_>) -> Statement {
-        let table = self.definition.own_rows();
-        let has_key = self.has_key();
-        let mut columns = self.saved.key.clone();
-        let sql = match write {
+        match write {
             Write::Insert => {
+                let all = 0..self.saved.columns.len();
                 let is_written = |index: &usize| {
                     let column = self.definition.column(&self.saved.columns[*index]);
-                    column.is_some_and(|column| !column.is_generated)
+                    column.is_some_and(|c| !c.is_generated) && !self.saved.computed.contains(index)
                 };
-                columns = (0..self.saved.columns.len()).filter(is_written).collect();
-                format!(
-                    "INSERT INTO {} ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {}",
+                let columns = Vec::from_iter(all.clone().filter(is_written));
+                let sql = format!(
+                    "INSERT INTO {} AS l ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {} RETURNING {}",
                     self.definition.quoted_name(),
                     list(columns.iter().map(|index| self.name(*index))),
                     list(columns.iter().map(|index| self.value(*index))),
-                    given_rows(&columns)
-                )
+                    given_rows(&columns),
+                    list(all.map(|index| self.stored(index)))
+                );
+                Statement { sql, columns }
             }
-            Write::Update(changed) => {
-                columns.extend(changed);
-                let set = changed.iter().map(|i| format!("{} = {}", self.name(*i), self.value(*i)));
-                let rows = given_rows(&columns);
-                format!("UPDATE {table} l SET {} FROM {rows} WHERE {has_key}", list(set))
-            }
+            Write::Update(changed) => self.update(changed, false),
             Write::Delete => {
-                format!("DELETE FROM {table} l USING {} WHERE {has_key}", given_rows(&columns))
+                let sql = format!(
+                    "DELETE FROM {} l USING {} WHERE {} RETURNING m.n",
+                    self.definition.own_rows(),
+                    given_rows(&self.saved.key),
+                    self.has_key()
+                );
+                Statement { sql, columns: self.saved.key.clone() }
             }
-        };
+        }
+    }
+
+    /// It returns the number of each row, and its new values. If it `compares`, it sets only the rows
+    /// that have the values of a second list of rows in these columns.
+    pub fn update(&self, changed: &[usize], compares: bool) -> Statement {
+        let mut columns = [&self.saved.key[..], changed].concat();
+        let mut condition = self.has_key();
+        for index in changed.iter().filter(|_| compares) {
+            let second = self.saved.columns.len() + index;
+            condition += &format!(" AND {} IS NOT DISTINCT FROM m.v{second}", self.stored(*index));
+            columns.push(second);
+        }
+        let sql = format!(
+            "UPDATE {} l SET {} FROM {} WHERE {condition} RETURNING m.n, {}",
+            self.definition.own_rows(),
+            list(changed.iter().map(|i| format!("{} = {}", self.name(*i), self.value(*i)))),
+            given_rows(&columns),
+            list(changed.iter().map(|index| self.stored(*index)))
+        );
         Statement { sql, columns }
     }
 
@@ -165,41 +266,37 @@ impl LiveTable {
         Statement { sql, columns: self.saved.key.clone() }
     }
 
-    /// The temporary table with the keys of the written rows, if there are deferrable keys.
-    fn written_keys(&self) -> String {
-        format!("pg_temp.mainstay_written_{}", self.definition.table.id)
-    }
-
-    /// Returns the statements that keep the table's definition as it is. The check of a deferrable
+    /// Returns the statement that keeps the table's definition as it is. The check of a deferrable
     /// key cannot see the uncommitted rows of clients, so with such a key those have to wait.
-    pub fn begin(&self) -> String {
-        let table = self.definition.own_rows();
-        if self.deferrable_keys().next().is_none() {
-            return format!("LOCK TABLE {table} IN ROW EXCLUSIVE MODE");
+    pub fn lock(&self) -> String {
+        let share = if self.deferrable_keys().next().is_some() { "SHARE" } else { "" };
+        format!("LOCK TABLE {} IN {share} ROW EXCLUSIVE MODE", self.definition.own_rows())
+    }
+
+    /// Counts the live rows `w` with the given keys for which another row `o` has the values of `key`.
+    pub fn count_conflicts(&self, key: &UniqueKey) -> Statement {
+        let mut values = "l.tableoid AS leaf, l.ctid AS place".to_string();
+        let mut conflict = "(o.leaf, o.place) <> (w.leaf, w.place)".to_string();
+        for (index, (expression, operator)) in
+            key.expressions.iter().zip(&key.operators).enumerate()
+        {
+            values += &format!(", {expression} AS k{index}");
+            conflict += &format!(
+                " AND (o.k{index} {operator} w.k{index} OR {} AND o.k{index} IS NULL AND w.k{index} IS NULL)",
+                key.nulls_are_equal
+            );
         }
-        format!(
-            "LOCK TABLE {table} IN SHARE ROW EXCLUSIVE MODE; CREATE TABLE {} ({})",
-            self.written_keys(),
-            list(self.saved.key.iter().map(|index| format!("v{index} text")))
-        )
-    }
-
-    pub fn note_written(&self) -> Statement {
-        let columns = self.saved.key.clone();
-        let values = list(columns.iter().map(|index| format!("v{index}")));
-        let rows = given_rows(&columns);
-        let sql = format!("INSERT INTO {} SELECT {values} FROM {rows}", self.written_keys());
-        Statement { sql, columns }
-    }
-
-    /// Counts the written rows that violate a deferrable key.
-    pub fn count_conflicts(&self, key: &UniqueKey) -> String {
-        let table = self.definition.own_rows();
-        let written = format!(
-            "(SELECT l.* FROM {} m JOIN {table} l ON {})",
-            self.written_keys(),
+        let rows = format!(
+            "SELECT {values} FROM {} l WHERE {}",
+            self.definition.own_rows(),
+            key.condition
+        );
+        let sql = format!(
+            "SELECT pg_catalog.count(*) FROM {}, LATERAL ({rows} AND {} OFFSET 0) w
+             WHERE EXISTS (SELECT FROM ({rows}) o WHERE {conflict} OFFSET 0)",
+            given_rows(&self.saved.key),
             self.has_key()
         );
-        conflicts_query(&table, &self.key, key, &written)
+        Statement { sql, columns: self.saved.key.clone() }
     }
 }

@@ -118,7 +118,7 @@ impl Shop<'_> {
         if is_postgres {
             return;
         }
-        const REPEATS: &str = "would repeat its writes";
+        const REPEATS: &str = "has a trigger that would write rows";
         self.run(&[
             "CREATE TABLE lasting (n int) ENGINE = MEMORY",
             "CREATE FUNCTION note() RETURNS int DETERMINISTIC BEGIN INSERT INTO log VALUES (1); RETURN 1; END",
@@ -135,7 +135,7 @@ impl Shop<'_> {
         }
         assert_eq!(self.query("SELECT count(*) FROM lasting").await, "0");
         let memory = "CREATE TABLE plain (n int PRIMARY KEY) ENGINE = MEMORY";
-        self.assert_refused(memory, &["plain"], "no transactions", NOTHING).await;
+        self.assert_refused(memory, &["plain"], "without transactions", NOTHING).await;
     }
 }
 
@@ -241,6 +241,53 @@ async fn a_table_that_was_created_again_loses_no_column_and_repeats_no_number() 
         shop.add(&["notes"], true).await.unwrap();
         shop.run(&["INSERT INTO notes (body) VALUES ('c')"]).await;
         assert_eq!(shop.query("SELECT id, body FROM notes ORDER BY id").await, "1\ta\n2\tb\n3\tc");
+        shop.opened.close().await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rows_are_converted_and_the_foreign_key_of_a_new_column_is_checked() {
+    on_newest(async |fixture| {
+        let changes: &[&str] = match fixture.engine.info().name {
+            "postgres" => &[
+                "ALTER TABLE items ALTER code TYPE text, ALTER n TYPE bigint, ALTER amount TYPE int USING amount::int,
+                 ALTER doc TYPE jsonb",
+                "ALTER TABLE items RENAME n TO number",
+                "CREATE TRIGGER same BEFORE UPDATE ON items FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()",
+                "ALTER TABLE items ENABLE ALWAYS TRIGGER same",
+            ],
+            "mariadb" | "mysql" => {
+                &["ALTER TABLE items MODIFY code varchar(20) CHARACTER SET latin1, MODIFY n bigint, MODIFY amount int"]
+            }
+            _ => return,
+        };
+        let node = fixture.primary("converted").await;
+        let tables = [
+            "CREATE TABLE items (code varchar(9) PRIMARY KEY, n int, amount varchar(9), doc json)",
+            "INSERT INTO items VALUES ('ä', 1, '1', '{\"a\":  1}'), ('b', 2, '2', NULL), ('c', 3, 'three', NULL)",
+        ];
+        run(fixture, &node, &tables).await;
+        let snapshot = fixture.backup(&node).await.snapshot;
+        let opened = OpenedBackup::new(fixture, &node, &snapshot, "opened").await;
+        let shop = Shop { fixture, node: &node, opened };
+        shop.run(&["DELETE FROM items WHERE n <> 2"]).await;
+        shop.run(changes).await;
+        let refusal = shop.add(&["items"], true).await.unwrap_err();
+        assert!(refusal.code == "does_not_fit" && refusal.message.contains("refuses a row"), "{refusal:?}");
+        shop.run(&[
+            "CREATE TABLE shelves (id int PRIMARY KEY)",
+            "ALTER TABLE items ADD shelf int, ADD FOREIGN KEY (shelf) REFERENCES shelves (id)",
+            "INSERT INTO items (code) VALUES ('c')",
+            "ALTER TABLE items ALTER shelf SET DEFAULT 7",
+        ])
+        .await;
+        let refusal = shop.add(&["items"], true).await.unwrap_err().message;
+        assert!(refusal.contains("shelves lacks the parent of 1 row"), "{refusal}");
+        shop.run(&["INSERT INTO shelves VALUES (7)"]).await;
+        assert_eq!(missing(&shop.add(&["items"], true).await.unwrap()), [(3, 1)]);
+        let restored = shop.query("SELECT * FROM items WHERE amount = 1").await;
+        assert_eq!(restored.replace(' ', ""), "ä\t1\t1\t{\"a\":1}\t7");
         shop.opened.close().await;
     })
     .await;

@@ -76,7 +76,8 @@ const CHANGES: &[(&str, &str)] = &[
     ("CREATE TABLE copy AS SELECT * FROM t", "inserted 3 rows of copy; created table copy"),
     ("CREATE TEMPORARY TABLE t (n int); INSERT INTO t VALUES (1); TRUNCATE t; DROP TABLE t", ""),
     ("OPTIMIZE TABLE t; ANALYZE TABLE t; CREATE TABLE IF NOT EXISTS t (n int); CREATE VIEW v AS SELECT 1; DROP VIEW v", ""),
-    ("CREATE TABLE mainstay_x (n int); INSERT INTO mainstay_x VALUES (1); DROP TABLE mainstay_x", ""),
+    ("CREATE TABLE mainstay_nd_01jabcdefghjkmnpqrstvwxyz0_1 AS SELECT 1 AS n; DROP TABLE mainstay_nd_01jabcdefghjkmnpqrstvwxyz0_1", ""),
+    ("CREATE TABLE mainstay_x (n int); INSERT INTO mainstay_x VALUES (1); DROP TABLE mainstay_x", "created table mainstay_x | inserted 1 row of mainstay_x | dropped table mainstay_x"),
     ("DROP TABLE IF EXISTS absent; DROP DATABASE IF EXISTS absent", ""),
     ("DROP TABLE IF EXISTS absent, early", "dropped table early"),
     ("RENAME TABLE copy TO `Größe`; TRUNCATE `Größe`", "altered table copy, table Größe | emptied table Größe"),
@@ -323,6 +324,61 @@ async fn an_undo_keeps_later_writes_and_all_constraints() {
         let counts = undo.run("DELETE FROM far.child WHERE id = 1", later).await.unwrap();
         assert_eq!(counts.written(), 0, "the child lacks its parent, and the leaf its child");
         assert!(undo.refusal("DELETE FROM parent", "").await.contains("keyless has no primary key"));
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_changed_key_loses_no_row_and_is_compared_by_the_server() {
+    on_newest(async |fixture| {
+        if !is_mysql_family(fixture) {
+            return;
+        }
+        let mut undo = Undo::new(fixture).await;
+        let taken = "INSERT INTO TABLE_ (id) VALUES (1)";
+        let cases = [
+            ("", "UPDATE TABLE_ SET id = id + 10", taken, Some("1, 11, 12, 13")),
+            (", v int", "UPDATE TABLE_ SET id = id + 10", taken, Some("1, 3, 11, 12")),
+            (", v int", "UPDATE TABLE_ SET id = id + 10, v = 0", taken, None),
+            (", v int", "UPDATE TABLE_ SET id = id + 10, v = 0", "", Some("1, 2, 3")),
+            (
+                ", v int",
+                "BEGIN; DELETE FROM TABLE_ WHERE id = 2; UPDATE TABLE_ SET id = 2 WHERE id = 3; COMMIT",
+                "INSERT INTO TABLE_ (id) VALUES (3)",
+                None,
+            ),
+            (
+                ", v int",
+                "BEGIN; DELETE FROM TABLE_ WHERE id = 1; INSERT INTO TABLE_ VALUES (4, 4); COMMIT",
+                taken,
+                Some("1, 2, 3"),
+            ),
+        ];
+        for (n, (column, change, later, expected)) in cases.into_iter().enumerate() {
+            let named = |text: &str| text.replace("TABLE_", &format!("mainstay_rows_{n}"));
+            let rows = if column.is_empty() { "(1), (2), (3)" } else { "(1, 7), (2, 7), (3, 8)" };
+            let create = format!("CREATE TABLE TABLE_ (id int PRIMARY KEY{column})");
+            undo.set_up(&named(&format!("{create}; INSERT INTO TABLE_ VALUES {rows}"))).await;
+            let Some(expected) = expected else {
+                let refusal = undo.refusal(&named(change), &named(later)).await;
+                assert!(refusal.contains("could be lost"), "{change}: {refusal}");
+                continue;
+            };
+            undo.run(&named(change), &named(later)).await.unwrap();
+            assert_eq!(undo.query(&named("SELECT id FROM TABLE_ ORDER BY id")).await, expected, "{change}");
+        }
+
+        undo.set_up(
+            "CREATE TABLE parent (k char(1) PRIMARY KEY, v int); INSERT INTO parent VALUES ('a', 1), ('b', 2);
+             CREATE TABLE child (id int PRIMARY KEY, k char(1), FOREIGN KEY (k) REFERENCES parent (k) ON DELETE CASCADE);
+             INSERT INTO child VALUES (1, 'A')",
+        )
+        .await;
+        let counts = undo.run("UPDATE parent SET k = 'B' WHERE k = 'b'", "").await.unwrap();
+        assert_eq!((counts.written(), undo.query("SELECT k FROM parent WHERE v = 2").await), (2, "b".into()));
+        let later = "INSERT INTO parent VALUES ('a', 9)";
+        assert_eq!(undo.run("DELETE FROM parent WHERE k = 'a'", later).await.unwrap().written(), 0);
+        assert!(undo.file(KEPT_FILE).contains("a new row has the key that it referred to"));
     })
     .await;
 }

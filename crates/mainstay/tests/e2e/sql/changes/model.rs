@@ -220,15 +220,17 @@ pub fn undo(before: &Rows, after: &Rows, now: &Rows) -> (Rows, u64) {
             }
         }
         let known = blocked.len();
-        // A row that cannot get its former key back stays under the new one.
+        // A row that cannot get its former key back stays under the new one, as do those like it.
         for lost in kept.iter().filter(|key| !after.contains_key(key)) {
-            let is_moved = |key: &&Key| {
+            let is_alike = |key: &&Key| {
                 key.1.is_some() == lost.1.is_some()
-                    && !before.contains_key(key)
-                    && after.get(key) == before.get(lost)
-                    && now.get(key) == after.get(key)
+                    && before.contains_key(key) != after.contains_key(key)
+                    && before.get(key).or(after.get(key)) == before.get(lost)
             };
-            blocked.extend(touched.iter().filter(is_moved));
+            let alike = Vec::from_iter(touched.iter().filter(is_alike));
+            if alike.iter().any(|key| after.contains_key(key)) {
+                blocked.extend(alike.into_iter().filter(|key| now.get(key) == after.get(key)));
+            }
         }
         for child in result.keys().filter(|(_, line)| line.is_some()) {
             let parent = (child.0, None);

@@ -241,7 +241,7 @@ async fn later_writes_are_kept_and_what_is_not_exact_is_refused() {
         cluster.undo(&saved).await.unwrap();
         let gone = "the row that it referred to is gone (foreign key orders_customer_fkey)";
         let expected = [
-            "public.customers id 1: customers_mail_key refuses its earlier values".into(),
+            "public.customers id 1: the unique key customers_mail_key refuses its earlier values".into(),
             "public.orders region 'eu', id 100: other rows refer to it (foreign key Line items_a b_n_fkey)".into(),
             format!("public.orders region 'eu', id 18: {gone}"),
             "public.orders region 'eu', id 2: it was changed again".into(),
@@ -253,6 +253,68 @@ async fn later_writes_are_kept_and_what_is_not_exact_is_refused() {
         assert_eq!(saved.kept(), expected);
         let rows = dump(&user, &["(SELECT * FROM orders WHERE id IN (1, 2, 3, 100, 101))"]).await;
         assert_eq!(rows, ["(eu,100,,,none) (eu,2,3,sent,none) (us,3,9,paid,none)"]);
+    })
+    .await;
+}
+
+/// Each owner's check fails if it runs with the other's rights, or meets what the other's has left.
+const OWNERS: &str = "
+CREATE EXTENSION citext;
+CREATE ROLE ann; CREATE ROLE bob;
+CREATE FUNCTION is_apart(own name, other name) RETURNS bool LANGUAGE plpgsql AS $$BEGIN
+    IF session_user = 'mainstay' THEN RETURN true; END IF;
+    IF pg_has_role(session_user, other, 'MEMBER') OR to_regclass('pg_temp.' || other) IS NOT NULL
+        OR current_setting('trace.owner', true) = other THEN RETURN false; END IF;
+    EXECUTE format('CREATE TEMP TABLE IF NOT EXISTS %I ()', own);
+    RETURN set_config('trace.owner', own, false) = own;
+END$$;
+CREATE TABLE parent (k citext PRIMARY KEY, v int CHECK (is_apart('ann', 'bob')));
+CREATE TABLE child (id int PRIMARY KEY CHECK (is_apart('bob', 'ann')), k citext REFERENCES parent ON DELETE CASCADE);
+ALTER TABLE parent OWNER TO ann; ALTER TABLE child OWNER TO bob;
+INSERT INTO parent VALUES ('a', 1), ('b', 2), ('c', 3);
+INSERT INTO child VALUES (1, 'A'), (3, 'C');
+CREATE TABLE moved (id int PRIMARY KEY, v int); INSERT INTO moved VALUES (1, 1), (2, 2);
+CREATE TABLE cased (k citext PRIMARY KEY); INSERT INTO cased VALUES ('x');
+CREATE UNLOGGED TABLE carts (n int)";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn owners_are_kept_apart_and_changed_keys_lose_no_row() {
+    on_postgres(async |mut cluster| {
+        let shop = admin(&cluster.node, "shop").await;
+        run(&shop, OWNERS).await;
+        cluster.read().await;
+        let snapshot = cluster.fixture.backup(&cluster.node).await.snapshot;
+        let mistake = "
+            DELETE FROM parent WHERE k <> 'b'; UPDATE cased SET k = 'X';
+            UPDATE moved SET id = id + 10, v = 0; INSERT INTO carts VALUES (1)";
+        run(&shop, mistake).await;
+        let change = cluster.last_change().await;
+        let saved = cluster.save(&snapshot, change).await;
+        run(&shop, "INSERT INTO parent VALUES ('a', 9)").await;
+        for (later, reason, repair) in [
+            ("INSERT INTO moved VALUES (1, 5)", "could be lost", "DELETE FROM moved WHERE id = 1"),
+            (
+                "ALTER TABLE parent ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+                 ALTER TABLE child ENABLE ROW LEVEL SECURITY; GRANT SELECT ON child TO ann",
+                "bypass the policies of public.child",
+                "REVOKE SELECT ON child FROM ann",
+            ),
+        ] {
+            run(&shop, later).await;
+            let error = cluster.undo(&saved).await.unwrap_err();
+            assert!(error.code == ErrorCode::CannotUndo && error.message.contains(reason), "{error:?}");
+            run(&shop, repair).await;
+        }
+        let progress = Progress::default();
+        cluster.log.count_undo(&cluster.node, &saved.spec, &saved.dir, &progress).await.unwrap();
+        let successor = "public.parent k 'a': a new row has its key";
+        assert_eq!(saved.kept(), [successor]);
+        let notes = cluster.undo(&saved).await.unwrap().notes;
+        assert!(notes[0].contains("not covered") && notes[0].ends_with("public.carts"), "{notes:?}");
+        let orphan = "public.child id 1: a new row has the key that it referred to (foreign key child_k_fkey)";
+        assert_eq!(saved.kept(), [orphan, successor]);
+        let rows = dump(&shop, &["parent", "child", "moved", "cased"]).await;
+        assert_eq!(rows, ["(a,9) (b,2) (c,3)", "(3,C)", "(1,1) (2,2)", "(x)"]);
     })
     .await;
 }

@@ -1,24 +1,17 @@
-//! Reads the definition of a live table, and refuses one that cannot get missing rows.
+//! Reads the columns and the unique keys of a table.
 
-use super::{
-    super::qualified_name,
-    triggers::{self, Trigger},
-};
 use crate::connect::{Session, literal};
 use mainstay_drivers::Result;
-use mainstay_engine_support::tables::{
-    Table,
-    missing_rows::{no_key, unsuitable_table},
-};
+use mainstay_engine_support::tables::Table;
 
 const ACTION: &str = "reading the definition of a table";
-pub(crate) const PRIMARY: &str = "PRIMARY";
+pub(super) const PRIMARY: &str = "PRIMARY";
 
 /// Selects the columns of the unique keys for `read_keys`, the primary key first. The third value
 /// is `Key::is_partial`. The column that ends a row's lifetime is left out: the server appends it
 /// to each key of a system-versioned table.
 const UNIQUE_KEYS: &str = "
-    SELECT INDEX_NAME, COLUMN_NAME, COLUMN_NAME IS NULL OR NULLABLE = 'YES' OR INDEX_TYPE = 'HASH', '', '', ''
+    SELECT INDEX_NAME, COLUMN_NAME, COLUMN_NAME IS NULL OR NULLABLE = 'YES' OR INDEX_TYPE = 'HASH'
     FROM information_schema.STATISTICS
     WHERE {scope} AND NON_UNIQUE = 0 AND COALESCE(COLUMN_NAME, '') NOT IN (
         SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE {scope} AND GENERATION_EXPRESSION = 'ROW END'
@@ -26,7 +19,7 @@ const UNIQUE_KEYS: &str = "
     ORDER BY INDEX_NAME <> 'PRIMARY', INDEX_NAME, SEQ_IN_INDEX";
 
 #[derive(Clone, Default, PartialEq)]
-pub(crate) struct Column {
+pub(super) struct Column {
     pub name: String,
     /// The `COLUMN_TYPE`, such as `varchar(20)`.
     pub kind: String,
@@ -71,31 +64,18 @@ impl Column {
     }
 }
 
-/// A unique key, or a foreign key with the table and the columns that it refers to.
+/// A unique key.
 #[derive(Clone, Default, PartialEq)]
-pub(crate) struct Key {
+pub(super) struct Key {
     pub name: String,
     pub columns: Vec<String>,
-    pub parent: (String, String),
-    pub parent_columns: Vec<String>,
-    /// Whether a unique key has columns that are NULL in some rows, or cannot look rows up.
+    /// Whether it has columns that are NULL in some rows, or cannot look rows up.
     is_partial: bool,
-}
-
-pub(super) struct LiveTable {
-    pub table: Table<()>,
-    pub columns: Vec<Column>,
-    /// The key by which rows are compared.
-    pub key: Key,
-    pub unique_keys: Vec<Key>,
-    pub foreign_keys: Vec<Key>,
-    /// The triggers that an insert fires.
-    pub triggers: Vec<Trigger>,
 }
 
 /// Returns the rows of a query about one table, with NULL as an empty string. `{scope}` in the query
 /// stands for the condition that selects the table.
-pub(crate) async fn read_rows<const N: usize>(
+pub(super) async fn read_rows<const N: usize>(
     session: &mut Session,
     table: &Table<()>,
     query: &str,
@@ -112,7 +92,7 @@ pub(crate) async fn read_rows<const N: usize>(
     Ok(rows.into_iter().filter_map(texts).collect())
 }
 
-pub(crate) async fn read_columns(session: &mut Session, table: &Table<()>) -> Result<Vec<Column>> {
+pub(super) async fn read_columns(session: &mut Session, table: &Table<()>) -> Result<Vec<Column>> {
     const COLUMNS: &str = "
         SELECT
             COLUMN_NAME, COLUMN_TYPE, CHARACTER_SET_NAME, COLLATION_NAME,
@@ -137,18 +117,14 @@ pub(crate) async fn read_columns(session: &mut Session, table: &Table<()>) -> Re
     Ok(read_rows::<8>(session, table, COLUMNS).await?.into_iter().map(column).collect())
 }
 
-/// Reads keys from a query with one row for each of their columns.
-async fn read_keys(session: &mut Session, table: &Table<()>, query: &str) -> Result<Vec<Key>> {
+async fn read_keys(session: &mut Session, table: &Table<()>) -> Result<Vec<Key>> {
     let mut keys: Vec<Key> = vec![];
-    for [name, column, partial, schema, parent, parent_column] in
-        read_rows::<6>(session, table, query).await?
-    {
+    for [name, column, partial] in read_rows::<3>(session, table, UNIQUE_KEYS).await? {
         if keys.last().is_none_or(|key| key.name != name) {
-            keys.push(Key { name, parent: (schema, parent), ..Key::default() });
+            keys.push(Key { name, ..Key::default() });
         }
         if let Some(key) = keys.last_mut() {
             key.columns.push(column);
-            key.parent_columns.push(parent_column);
             key.is_partial |= partial == "1";
         }
     }
@@ -156,8 +132,8 @@ async fn read_keys(session: &mut Session, table: &Table<()>, query: &str) -> Res
 }
 
 /// Reads the key by which rows are compared: the primary key, or else a unique key without NULL.
-pub(crate) async fn read_row_key(session: &mut Session, table: &Table<()>) -> Result<Option<Key>> {
-    Ok(read_keys(session, table, UNIQUE_KEYS).await?.into_iter().find(|key| !key.is_partial))
+pub(super) async fn read_row_key(session: &mut Session, table: &Table<()>) -> Result<Option<Key>> {
+    Ok(read_keys(session, table).await?.into_iter().find(|key| !key.is_partial))
 }
 
 /// Reads the groups of columns that tell a row from a later one with the same key: each unique key,
@@ -173,65 +149,11 @@ pub(super) async fn read_identities(
             AND DATA_TYPE IN ('datetime', 'timestamp')
             AND (LOWER(COLUMN_NAME) LIKE 'created%' OR LOWER(COLUMN_DEFAULT) LIKE 'current_timestamp%')";
     let mut identities: Vec<Vec<String>> = vec![];
-    for key in read_keys(session, table, UNIQUE_KEYS).await? {
+    for key in read_keys(session, table).await? {
         identities.push(key.columns.iter().map(|name| name.to_lowercase()).collect());
     }
     for [name] in read_rows::<1>(session, table, CREATION_TIMES).await? {
         identities.push(vec![name.to_lowercase()]);
     }
     Ok(identities)
-}
-
-impl LiveTable {
-    pub async fn read(session: &mut Session, table: &Table<()>) -> Result<LiveTable> {
-        const ENGINE: &str = "
-            SELECT t.ENGINE, e.TRANSACTIONS
-            FROM information_schema.TABLES t LEFT JOIN information_schema.ENGINES e ON e.ENGINE = t.ENGINE
-            WHERE {scope}";
-        const FOREIGN_KEYS: &str = "
-            SELECT CONSTRAINT_NAME, COLUMN_NAME, 0, REFERENCED_TABLE_SCHEMA, REFERENCED_TABLE_NAME, REFERENCED_COLUMN_NAME
-            FROM information_schema.KEY_COLUMN_USAGE
-            WHERE {scope} AND REFERENCED_TABLE_NAME IS NOT NULL
-            ORDER BY CONSTRAINT_NAME, ORDINAL_POSITION";
-        let name = table.full();
-        for [engine, has_transactions] in read_rows::<2>(session, table, ENGINE).await? {
-            if has_transactions != "YES" {
-                let reason = format!(
-                    "its storage engine {engine} has no transactions, so a failure would leave some of the rows"
-                );
-                return Err(unsuitable_table(&name, &reason));
-            }
-        }
-        let unique_keys = read_keys(session, table, UNIQUE_KEYS).await?;
-        let key = unique_keys.iter().find(|key| !key.is_partial).ok_or_else(|| no_key(&name))?;
-        Ok(LiveTable {
-            table: table.clone(),
-            columns: read_columns(session, table).await?,
-            key: key.clone(),
-            unique_keys,
-            foreign_keys: read_keys(session, table, FOREIGN_KEYS).await?,
-            triggers: triggers::read(session, table, "INSERT").await?,
-        })
-    }
-
-    pub fn has_primary_key(&self) -> bool {
-        self.key.name == PRIMARY
-    }
-
-    pub fn quoted_name(&self) -> String {
-        qualified_name(&self.table.schema, &self.table.name)
-    }
-
-    /// Lists the tables that refer to this one.
-    pub async fn children(&self, session: &mut Session) -> Result<Vec<String>> {
-        let query = format!(
-            "SELECT DISTINCT CONCAT(CONSTRAINT_SCHEMA, '.', TABLE_NAME)
-             FROM information_schema.REFERENTIAL_CONSTRAINTS
-             WHERE UNIQUE_CONSTRAINT_SCHEMA = {} AND REFERENCED_TABLE_NAME = {}
-             ORDER BY 1",
-            literal(&self.table.schema),
-            literal(&self.table.name)
-        );
-        Ok(session.rows(ACTION, &query).await?.into_iter().flatten().flatten().collect())
-    }
 }

@@ -1,35 +1,55 @@
 //! Advances the sequences of a live table that are behind those of the backup, as after `TRUNCATE …
 //! RESTART IDENTITY`. They would repeat the numbers of the restored rows. No sequence goes back.
 
-use super::{super::links::sequences_query, ACTION, row_error, staged::StagedTable};
+use super::{
+    super::links::sequences_query,
+    errors::{ACTION, row_error},
+};
 use crate::{
     cells::Cells,
     connect::{Session, literal, sql},
 };
 use mainstay_drivers::Result;
+use mainstay_engine_support::undo;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use tokio_postgres::Row;
 
+/// The positions of the sequences in the restored data, by the name of their table.
+pub(super) type SavedSequences = BTreeMap<String, Vec<SequencePosition>>;
+
 /// A live sequence that is behind.
-pub(crate) struct LaggingSequence {
+pub(super) struct LaggingSequence {
     /// The quoted name.
     pub name: String,
     /// 1 if it ascends, and -1 if it descends.
     way: i32,
-    /// The last number that it had given in the backup.
+    /// The last number that it has given to a restored row.
     wanted: i64,
 }
 
 /// The last number that the sequence of a column has given.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct SequencePosition {
+pub(super) struct SequencePosition {
     pub column: String,
     pub way: i32,
     pub last: i64,
 }
 
+impl SequencePosition {
+    /// Returns the last number that the sequence may have given to one of the rows. A number beyond
+    /// its position was chosen by hand, and could use the sequence up.
+    pub fn last_number(&self, column: usize, rows: &[&undo::Row]) -> Option<i64> {
+        let rank = |number: i64| i128::from(number) * i128::from(self.way);
+        let number = |text: &[u8]| str::from_utf8(text).ok()?.parse().ok();
+        let texts = rows.iter().filter_map(|row| row[column].as_deref());
+        let numbers = texts.map(|text| number(text).unwrap_or(self.last));
+        numbers.filter(|number| rank(*number) <= rank(self.last)).max_by_key(|n| rank(*n))
+    }
+}
+
 /// Reads the positions of the sequences of the table with this OID and name.
-pub(crate) async fn positions(
+pub(super) async fn positions(
     admin: &Session,
     table: u32,
     name: &str,
@@ -47,7 +67,7 @@ pub(crate) async fn positions(
 }
 
 /// Finds the sequences of a live table's column that have not given the `wanted` number yet.
-pub(crate) async fn lagging(
+pub(super) async fn lagging(
     cluster: &Session,
     table: u32,
     name: &str,
@@ -69,22 +89,6 @@ pub(crate) async fn lagging(
     let sequence =
         |row: &Row| Ok(LaggingSequence { name: row.cell(0)?, way: row.cell(1)?, wanted });
     rows.iter().map(sequence).collect()
-}
-
-/// Finds the lagging sequences. `backup` and `cluster` are sessions of the administrator.
-pub(super) async fn find(
-    backup: &Session,
-    cluster: &Session,
-    table: &StagedTable,
-) -> Result<Vec<LaggingSequence>> {
-    let live = &table.live.table;
-    let mut found = vec![];
-    for position in positions(backup, table.original.id, &table.original.name).await? {
-        if let Some(pair) = table.pairs.iter().find(|pair| pair.backup == position.column) {
-            found.extend(lagging(cluster, live.id, &live.name, &pair.live, position.last).await?);
-        }
-    }
-    Ok(found)
 }
 
 impl LaggingSequence {

@@ -1,4 +1,4 @@
-//! Keeps triggers from repeating what they did when the rows were first inserted.
+//! Keeps triggers from repeating what they did when the rows were first written.
 //!
 //! The server cannot turn triggers off. One that has a writing statement is refused before it fires,
 //! as a rollback would leave its rows in tables without transactions. What its text does not show,
@@ -12,14 +12,14 @@ use crate::{
 };
 use mainstay_drivers::Result;
 use mainstay_engine_support::{analysis::tokens::is_any, tables::Table};
-use mainstay_model::{Error, error::sanitize};
+use mainstay_model::error::sanitize;
 
 const ACTION: &str = "checking the triggers";
 /// The user variable that is set while rows are restored, so that a trigger can skip its work.
-pub(crate) const RESTORE_VARIABLE: &str = "mainstay_restore";
+pub(super) const RESTORE_VARIABLE: &str = "mainstay_restore";
 
 #[derive(PartialEq)]
-pub(crate) struct Trigger {
+pub(super) struct Trigger {
     name: String,
     body: String,
 }
@@ -45,7 +45,7 @@ impl Trigger {
 }
 
 /// Reads the triggers that an `event` fires: `INSERT`, `UPDATE` or `DELETE`.
-pub(crate) async fn read(
+pub(super) async fn read(
     session: &mut Session,
     table: &Table<()>,
     event: &str,
@@ -67,29 +67,11 @@ pub(super) fn names(triggers: &[Trigger]) -> String {
 }
 
 /// Says how to keep these triggers from acting on restored rows.
-pub(crate) fn advice(triggers: &[Trigger]) -> String {
+pub(super) fn advice(triggers: &[Trigger]) -> String {
     format!(
         "enclose its body in IF @{RESTORE_VARIABLE} IS NULL THEN … END IF, or drop it until the rows are back ({})",
         names(triggers)
     )
-}
-
-/// Describes that one of these triggers of `table` writes.
-pub(super) fn problem(table: &str, triggers: &[Trigger]) -> String {
-    format!("a trigger of {} would repeat its writes, so {}", sanitize(table), advice(triggers))
-}
-
-/// Returns the sum of the inserting statements of this session, with those of triggers, and of the
-/// rows that it has updated and deleted. `Handler_write` would also count the rows that MySQL puts
-/// into the temporary table of a query.
-pub(super) async fn count_writes(session: &mut Session) -> Result<u64> {
-    const COUNTERS: &str = "
-        SHOW SESSION STATUS WHERE Variable_name IN (
-            'Com_insert', 'Com_insert_select', 'Com_replace', 'Com_replace_select', 'Handler_update', 'Handler_delete'
-        )";
-    let rows = session.rows(ACTION, COUNTERS).await?;
-    let pairs = rows.into_iter().filter_map(first_two_values);
-    pairs.map(|(_, count)| count.parse::<u64>().map_err(Error::internal)).sum()
 }
 
 #[cfg(test)]

@@ -4,20 +4,14 @@
 //! No server records whether a row was updated or replaced. So a parent counts as the same row only
 //! if it is unchanged, or has kept its *identity*: another unique key, or its time of creation.
 
-use mainstay_model::{Error, ErrorCode, error::sanitize, text::pluralize};
-use std::collections::{BTreeSet, HashMap};
-
-/// The number of parents that are looked up in the backup at a time.
-pub const PARENTS_PER_QUERY: usize = 500;
-
-/// The texts of a parent's key, and then a hash for each of [`ParentComparison::columns`].
-pub type ParentRow = Vec<Option<String>>;
+use super::rows::Row;
+use mainstay_model::{error::sanitize, text::pluralize};
+use std::collections::BTreeSet;
 
 /// The comparison for one foreign key.
 pub struct ParentComparison {
-    key_length: usize,
     /// The columns besides the key that both the live table and the backup have.
-    pub columns: Vec<String>,
+    pub(super) columns: Vec<String>,
     /// The indexes in `columns` of each identity.
     identities: Vec<Vec<usize>>,
     /// Whether a column may have been renamed, so that a difference in it would not show.
@@ -50,7 +44,6 @@ impl ParentComparison {
             indexes.extend(found.collect::<Option<Vec<usize>>>());
         }
         ParentComparison {
-            key_length: key.len(),
             columns,
             identities: indexes,
             may_be_renamed: live.iter().any(|name| !backup.contains(name))
@@ -60,29 +53,18 @@ impl ParentComparison {
         }
     }
 
-    /// Compares live parents, each with its number of missing children, with the backup's rows.
-    pub fn compare(&mut self, live: &[(u64, ParentRow)], backup: &[ParentRow]) {
-        let key_length = self.key_length;
-        let mut originals: HashMap<_, Vec<_>> = HashMap::new();
-        // In MySQL, several parents can have one key.
-        for row in backup {
-            let (key, hashes) = row.split_at(key_length);
-            originals.entry(key).or_default().push(hashes);
+    /// Compares the hashes of a live parent, which has so many missing children, with the backup's.
+    pub(super) fn compare(&mut self, children: u64, live: &Row, original: Option<&Row>) {
+        if original.is_some_and(|original| self.is_same_row(live, original)) {
+            return;
         }
-        for (children, row) in live {
-            let (key, hashes) = row.split_at(key_length);
-            let candidates = originals.get(key).cloned().unwrap_or_default();
-            if candidates.iter().any(|original| self.is_same_row(hashes, original)) {
-                continue;
-            }
-            self.children += *children;
-            for original in candidates {
-                self.differing.extend((0..hashes.len()).filter(|at| hashes[*at] != original[*at]));
-            }
+        self.children += children;
+        if let Some(original) = original {
+            self.differing.extend((0..live.len()).filter(|at| live[*at] != original[*at]));
         }
     }
 
-    fn is_same_row(&self, live: &[Option<String>], original: &[Option<String>]) -> bool {
+    fn is_same_row(&self, live: &Row, original: &Row) -> bool {
         let is_kept = |at: &usize| live[*at].is_some() && live[*at] == original[*at];
         (live == original && !self.may_be_renamed)
             || self.identities.iter().any(|identity| identity.iter().all(is_kept))
@@ -90,7 +72,7 @@ impl ParentComparison {
 
     /// Describes the missing rows of `table` whose parent may be another row. It names no values,
     /// which not every reader of the error may see.
-    pub fn problem(&self, table: &str, parent: &str) -> Option<String> {
+    pub(super) fn problem(&self, table: &str, parent: &str) -> Option<String> {
         if self.children == 0 {
             return None;
         }
@@ -108,14 +90,4 @@ impl ParentComparison {
             sanitize(table)
         ))
     }
-}
-
-/// The error for a missing parent whose key a client took after the comparison. It is transient, so
-/// the step is retried, and compares that row too.
-pub fn parent_key_taken(table: &str) -> Error {
-    let message = format!(
-        "no row was added, as a client has just taken the key of a missing row of {}",
-        sanitize(table)
-    );
-    Error::unavailable(ErrorCode::TableBusy, message)
 }
