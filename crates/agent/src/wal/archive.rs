@@ -87,12 +87,14 @@ impl Agent {
         let archived_until = verb.trim_before;
         // A receiver that is not connected reports the position 0.
         if let Some(log) = archiver.changes().filter(|_| end.position.bytes > 0) {
+            let started = std::time::Instant::now();
             let reading = change_index::advance(log, &node, &spool, &end.position, archived_until);
             // Archiving goes on without the list of changes, and the next round catches up.
             if let Err(e) = with_heartbeat(&context.progress, "reading the changes", reading).await
             {
                 tracing::warn!("the changes of {} were not read: {e}", verb.plan.cluster_name);
             }
+            tracing::debug!(seconds = started.elapsed().as_secs_f64(), "read the changes");
         }
         let limits = TrimLimits {
             spool_end: end.position.bytes,

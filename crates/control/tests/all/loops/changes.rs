@@ -14,8 +14,9 @@ use mainstay_control::{
         restores::{changes::list_changes, undo_change::undo_change},
     },
 };
-use mainstay_model::{ErrorCode, ErrorKind, OperationId, Result};
+use mainstay_model::{ErrorCode, ErrorKind, OperationId, Result, wal::WalPart};
 use mainstay_operations::Operation;
+use mainstay_store as store;
 use mainstay_world::{ControlPlane, World, call, cluster, set_pitr, start, topology};
 
 async fn list(app: &App, pairs: &[(&str, &str)]) -> Result<dto::ChangeList> {
@@ -89,4 +90,31 @@ async fn a_search_finds_small_changes_page_by_page_and_an_undo_runs_once() {
     control.await_success(&undo(app, id).await.unwrap()).await.unwrap();
     assert_eq!(undo(app, id).await.unwrap_err().code, ErrorCode::AlreadyUndone);
     assert_eq!(undo(app, "ch_unknown").await.unwrap_err().kind, ErrorKind::NotFound);
+}
+
+#[tokio::test]
+async fn a_full_disk_or_a_gap_refuses_the_undo_and_changes_nothing() {
+    let world = World::new().await.unwrap();
+    let control = world.start_control().await.unwrap();
+    let app = &control.app;
+    world.clients.set_idle(true);
+    let scenario = Undo(Shop { engine: "ledger", replicas: 0 }, "delete k");
+    scenario.prepare(&world, &control).await.unwrap();
+    let id = list(app, &[]).await.unwrap().items.remove(0).id;
+
+    world.fakes.runtime.set_disk_free(0);
+    assert_eq!(undo(app, &id).await.unwrap_err().kind, ErrorKind::NoSpace);
+    world.fakes.runtime.set_disk_free(100 << 30);
+
+    let shop = cluster(app, "shop").await.unwrap();
+    let mut tx = app.store.begin_write().await.unwrap();
+    for part in store::wal::parts(&mut tx, &shop.id).await.unwrap() {
+        let damaged = WalPart { damage: Some("a file is missing".into()), ..part };
+        store::wal::put_part(&mut tx, &damaged).await.unwrap();
+    }
+    store::commit(tx).await.unwrap();
+    let refusal = undo(app, &id).await.unwrap_err();
+    assert!(refusal.message.contains(&format!("before change {id}")), "{refusal:?}");
+    assert!(list(app, &[]).await.unwrap().items[0].cannot_undo.is_some());
+    scenario.check(&world, app, false).await.unwrap();
 }

@@ -1,5 +1,6 @@
 //! Clusters on several hosts, the machines of providers, and the gateway.
 
+mod changes;
 mod clusters;
 mod failover;
 mod first_host;
