@@ -1,96 +1,25 @@
 //! One pass over all saved rows, which applies the rule to them in batches.
 
 use super::{
+    context::{Context, Excluded, Mode},
     difference::{ChangeReader, Moves, Phase, SavedTable},
     display::RowList,
     errors::{altered_values, cannot_undo},
     foreign_keys::{Side, Suspects},
-    live::{Constraint, ForeignKey, LiveTables, Write, Written},
-    rows::{Row, select},
+    live::{Constraint, LiveTables, Write, Written},
+    rows::Row,
     rule::{Decision, Reason, RowChange},
 };
-use mainstay_drivers::{Result, changes::KEPT_FILE, progress::Progress};
+use mainstay_drivers::{Result, changes::KEPT_FILE};
 use mainstay_model::{
     Error,
     change::{self, UndoCounts, UndoneRows},
     error::sanitize,
 };
-use std::{
-    collections::{BTreeMap, BTreeSet, HashSet},
-    hash::{BuildHasher, RandomState},
-    path::Path,
-};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 /// Finding a row that a constraint refuses takes statements of its own.
 const MAX_REFUSED_ROWS: usize = 2000;
-
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Mode {
-    Count,
-    Revert,
-    /// It inserts missing rows. The live values may have other types, and are not read.
-    Add,
-}
-
-pub(super) struct Context<'a> {
-    pub tables: Vec<SavedTable>,
-    /// The [`SavedTable::stamps`] and the [`SavedTable::content`] of each table.
-    stamps: Vec<Vec<usize>>,
-    content: Vec<Vec<usize>>,
-    pub keys: Vec<ForeignKey>,
-    mode: Mode,
-    pub dir: &'a Path,
-    pub progress: &'a Progress,
-    hasher: RandomState,
-}
-
-impl<'a> Context<'a> {
-    pub fn new(
-        tables: Vec<SavedTable>,
-        keys: Vec<ForeignKey>,
-        mode: Mode,
-        dir: &'a Path,
-        progress: &'a Progress,
-    ) -> Context<'a> {
-        let stamps = tables.iter().map(SavedTable::stamps).collect();
-        let content = tables.iter().map(SavedTable::content).collect();
-        Context { tables, stamps, content, keys, mode, dir, progress, hasher: RandomState::new() }
-    }
-
-    fn content_hash(&self, table: usize, row: &Row) -> u64 {
-        self.hasher.hash_one((table, select(row, &self.content[table])))
-    }
-
-    fn key_hash(&self, table: usize, row: &Row) -> u64 {
-        self.hasher.hash_one((table, select(row, &self.tables[table].key)))
-    }
-}
-
-/// The rows that earlier attempts keep from being reverted. It takes two bytes for each saved row.
-#[derive(Default)]
-pub(super) struct Excluded {
-    reasons: Vec<Reason>,
-    /// The index of each row's reason plus 1, by the row's number.
-    rows: Vec<u16>,
-    /// The content of the deleted rows that do not come back. Nothing tells the rows with the same
-    /// content apart, so all of them keep their new keys.
-    pub lost: HashSet<u64>,
-}
-
-impl Excluded {
-    fn get(&self, number: usize) -> Option<&Reason> {
-        self.reasons.get(usize::from(*self.rows.get(number)?).checked_sub(1)?)
-    }
-
-    pub fn add(&mut self, number: usize, reason: Reason) {
-        let index = self.reasons.iter().position(|known| *known == reason).unwrap_or_else(|| {
-            self.reasons.push(reason);
-            self.reasons.len() - 1
-        });
-        self.rows.resize(self.rows.len().max(number + 1), 0);
-        self.rows[number] = index as u16 + 1;
-    }
-}
 
 /// A saved row, and its live state.
 struct Item {

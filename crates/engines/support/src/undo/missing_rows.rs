@@ -4,7 +4,8 @@
 //! A *parent* is the row that a foreign key refers to. The user *names* the tables to restore.
 
 use super::{
-    attempt::{Attempt, Context, Excluded, Mode},
+    attempt::Attempt,
+    context::{Context, Excluded, Mode},
     difference::{ChangeReader, Phase},
     errors::{BY_HAND, busy, cannot_undo, unfit_rows},
     live::{Constraint, ForeignKey, LiveTables},

@@ -4,6 +4,7 @@
 //! A restore of [`missing_rows`] is the undo of the deletions between a backup and now.
 
 mod attempt;
+mod context;
 mod difference;
 mod display;
 pub mod errors;

@@ -3,7 +3,8 @@
 //! inserted under its former key.
 
 use super::{
-    attempt::{Attempt, Context, Excluded, Mode},
+    attempt::Attempt,
+    context::{Context, Excluded, Mode},
     difference::saved_tables,
     errors::cannot_undo,
     live::LiveTables,

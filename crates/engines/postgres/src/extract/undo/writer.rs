@@ -171,7 +171,7 @@ impl Writer {
     }
 
     pub async fn execute(&self, statements: &str) -> Result<()> {
-        self.session.batch_execute(statements).await.map_err(row_error("a table"))
+        self.session.batch_execute(statements).await.map_err(row_error("the cluster"))
     }
 
     /// Runs a statement with the values of these rows. The outer error is none of the server's.

@@ -339,3 +339,29 @@ async fn rows_get_no_parent_that_has_only_taken_the_key() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn few_rows_of_a_large_table_come_back() {
+    on_newest(async |fixture| {
+        if !["postgres", "mariadb", "mysql"].contains(&fixture.engine.info().name) {
+            return;
+        }
+        let node = fixture.primary("large").await;
+        let fill = "
+            INSERT INTO big WITH RECURSIVE d (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM d WHERE n < 320)
+            SELECT a.n * 1000 + b.n, CONCAT('row ', b.n) FROM d a, d b";
+        run(fixture, &node, &["CREATE TABLE big (id int PRIMARY KEY, name text)", fill]).await;
+        let snapshot = fixture.backup(&node).await.snapshot;
+        let opened = OpenedBackup::new(fixture, &node, &snapshot, "opened").await;
+        let shop = Shop { fixture, node: &node, opened };
+        shop.run(&["DELETE FROM big WHERE name = 'row 320'"]).await;
+        let started = std::time::Instant::now();
+        assert_eq!(missing(&shop.add(&["big"], true).await.unwrap()), [(102_400, 320)]);
+        eprintln!("restored in {:?}", started.elapsed());
+        assert_eq!(shop.query("SELECT count(*) FROM big WHERE name = 'row 320'").await, "320");
+        let saved_rows = shop.opened.source.paths.run.join("mainstay_r_rows");
+        assert!(!saved_rows.exists());
+        shop.opened.close().await;
+    })
+    .await;
+}

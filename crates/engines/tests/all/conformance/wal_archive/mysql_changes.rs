@@ -337,7 +337,7 @@ async fn a_changed_key_loses_no_row_and_is_compared_by_the_server() {
         let mut undo = Undo::new(fixture).await;
         let taken = "INSERT INTO TABLE_ (id) VALUES (1)";
         let cases = [
-            ("", "UPDATE TABLE_ SET id = id + 10", taken, Some("1, 11, 12, 13")),
+            ("", "UPDATE TABLE_ SET id = id + 10", "ALTER TABLE TABLE_ ADD CHECK (id > 1)", Some("11, 12, 13")),
             (", v int", "UPDATE TABLE_ SET id = id + 10", taken, Some("1, 3, 11, 12")),
             (", v int", "UPDATE TABLE_ SET id = id + 10, v = 0", taken, None),
             (", v int", "UPDATE TABLE_ SET id = id + 10, v = 0", "", Some("1, 2, 3")),

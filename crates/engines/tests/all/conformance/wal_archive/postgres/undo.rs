@@ -275,6 +275,7 @@ INSERT INTO parent VALUES ('a', 1), ('b', 2), ('c', 3);
 INSERT INTO child VALUES (1, 'A'), (3, 'C');
 CREATE TABLE moved (id int PRIMARY KEY, v int); INSERT INTO moved VALUES (1, 1), (2, 2);
 CREATE TABLE cased (k citext PRIMARY KEY); INSERT INTO cased VALUES ('x');
+ALTER TABLE moved OWNER TO shop; ALTER TABLE cased OWNER TO shop;
 CREATE UNLOGGED TABLE carts (n int)";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
