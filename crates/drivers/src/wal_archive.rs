@@ -4,7 +4,8 @@
 //! The engine knows how its WAL is received into a local directory (the spool), and how much of it
 //! is complete. The agent runs the receiver, stores the segments as parts (one snapshot each), and
 //! fetches them for a restore. A WAL position is a number that only grows within one history,
-//! whatever the engine counts: bytes, or files and offsets in them.
+//! whatever the engine counts: bytes, or files and offsets in them. The positions of shards are
+//! compared with each other, so they must be times in microseconds.
 
 pub use crate::discovery::DiscoveredWalPart;
 use crate::{

@@ -46,12 +46,23 @@ pub struct Effect {
     /// Estimate of the rows or keys that the table or database had before.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub estimated_total: Option<u64>,
+    /// Number of the shard, if the cluster has shards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shard: Option<u32>,
 }
 
 impl Effect {
     pub fn new(kind: EffectKind, database: Option<String>, table: Option<String>) -> Effect {
         let kind = kind.into();
-        Effect { kind, database, table, column: None, rows: None, estimated_total: None }
+        Effect {
+            kind,
+            database,
+            table,
+            column: None,
+            rows: None,
+            estimated_total: None,
+            shard: None,
+        }
     }
 
     /// The rows whose earlier values are gone.
@@ -76,6 +87,9 @@ impl Effect {
 
     /// Names what the effect is about, without the cluster's `own` database and the default schema.
     fn object(&self, own: Option<&str>) -> String {
+        if let Some(shard) = self.shard {
+            return format!("shard {shard}");
+        }
         let (database, table) = match (&self.database, &self.table) {
             (Some(database), Some(table)) => (database, table),
             (Some(database), None) => return format!("database {database}"),
@@ -156,6 +170,11 @@ impl Change {
     pub fn weight(&self) -> u64 {
         let weight = |e: &Effect| if e.removes_all() { u64::MAX } else { e.overwritten_rows() };
         self.effects.iter().map(weight).fold(0, u64::saturating_add)
+    }
+
+    /// The shard in which the change was made.
+    pub fn shard(&self) -> Option<u32> {
+        self.effects.first()?.shard
     }
 
     /// The last moment before the change. A restore to it stops exactly before the change.

@@ -5,11 +5,12 @@
 //! chain ([`WalChain`]) belong to one history of the data. A promotion continues the chain; a
 //! restore, or WAL that was lost at its source, begins a new one. Within a chain, parts are ordered
 //! by WAL position, and there is a gap if a part does not begin where the previous one ended.
-//! Before it is stored, WAL waits in the spool, a buffer on the primary's host.
+//! Before it is stored, WAL waits in the spool, a buffer on the primary's host. A cluster with
+//! shards has one archive too, and its spool on the first host has the WAL of all shards.
 
 use crate::{BackupId, ClusterId, StorageId, Time, backup::ObjectLock};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A cluster's configuration of point-in-time recovery.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +44,9 @@ pub struct WalArchiveState {
     /// The primary whose WAL was last received.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<crate::NodeId>,
+    /// The nodes of shards that keep WAL for the archive, as they are or were primaries.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub shard_nodes: BTreeSet<crate::NodeId>,
     /// Why the buffer of WAL that waits for upload (the spool) must be rebuilt from the current
     /// primary's WAL. Cleared when that is done.
     #[serde(default, skip_serializing_if = "Option::is_none")]

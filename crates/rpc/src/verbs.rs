@@ -153,6 +153,7 @@ pub fn min_protocol(verb: &str) -> u32 {
         DescribeAgent::NAME => 1,
         FindVolatileData::NAME | ProbeBuild::NAME | StageRaisedRevision::NAME => 7,
         FingerprintDatabase::NAME | ShareNodeCertificates::NAME | UpdateExtensions::NAME => 7,
+        ReleaseShardWal::NAME => 7,
         // Earlier hosts know the verbs, but would repeat triggers' writes and accept any parent.
         CheckMissingRows::NAME | FindMissingRows::NAME => 7,
         _ if changes::NAMES.contains(&verb) => 7,

@@ -360,6 +360,7 @@ impl Checker<'_> {
                 nodes.contains(*node) && !inside.iter().any(|i| i.starts_with("beside"))
             }
             ["nodes", node, "identity.json"] | ["nodes", node, "data", ..] => nodes.contains(*node),
+            ["nodes", node, "wal-spool", ..] => nodes.contains(*node),
             // The complete rows of a change are kept for an hour.
             ["nodes", node, dir, ..] if dir.starts_with("changed-rows-") => {
                 nodes.contains(*node) && !dir.ends_with(".new")

@@ -15,6 +15,7 @@ use mainstay_drivers::{
 use mainstay_model::{
     ActionKind, Error, ErrorCode, Result, Time,
     backup::BackupMetadata,
+    node::WalPosition,
     shard::{HashSlots, ShardMetadata},
 };
 use mainstay_rpc::verbs::{CaptureBackup, GroupBarrier, ShardSource, StreamNodeData};
@@ -258,7 +259,26 @@ fn merge_metadata(shards: Vec<ShardMetadata>) -> Result<BackupMetadata> {
         shards.iter().map(|shard| shard.metadata.node.as_str()).collect::<Vec<_>>().join(", ");
     metadata.memory_bytes = shards.iter().map(|shard| shard.metadata.memory_bytes).sum();
     metadata.as_of = shards.iter().filter_map(|shard| shard.metadata.as_of).min();
+    if let Some((position, consistent_at)) = archive_position(&shards) {
+        metadata.history.clone_from(&position.history);
+        metadata.start = Some(position.clone());
+        metadata.stop = Some(position);
+        metadata.stopped_at = Some(consistent_at);
+    }
     Ok(BackupMetadata { shards, ..metadata })
+}
+
+/// Returns the position from which the cluster's WAL archive has all that each shard lacks, and the
+/// first time to which all can be replayed. `None` unless every shard with slots has a place in it.
+fn archive_position(shards: &[ShardMetadata]) -> Option<(WalPosition, Time)> {
+    let with_slots = shards.iter().filter(|shard| !shard.slots().is_empty());
+    let places =
+        with_slots.map(|shard| shard.metadata.stop.as_ref().zip(shard.metadata.stopped_at));
+    let places: Vec<_> = places.collect::<Option<_>>()?;
+    let (lowest, _) = places.iter().min_by_key(|(position, _)| position.bytes)?;
+    let position =
+        WalPosition::from_bytes(lowest.history.clone(), lowest.bytes.to_string(), lowest.bytes);
+    Some((position, places.iter().map(|(_, time)| *time).max()?))
 }
 
 #[cfg(test)]
@@ -274,6 +294,21 @@ mod tests {
                 ..BackupMetadata::default()
             },
         }
+    }
+
+    #[test]
+    fn a_backup_has_a_place_in_the_archive_only_if_every_shard_has_one() {
+        let located = |mut shard: ShardMetadata, position: u64, time| {
+            shard.metadata.stop = Some(WalPosition::from_bytes("cluster", "", position));
+            shard.metadata.stopped_at = Some(Time(time));
+            shard
+        };
+        let first = located(shard(1, "0-99", 2), 10, 15);
+        let second = shard(2, "100-16383", 3);
+        assert_eq!(archive_position(&[first.clone(), second.clone()]), None);
+        let (position, time) =
+            archive_position(&[first, located(second, 12, 19), shard(3, "", 0)]).unwrap();
+        assert_eq!((position.bytes, time), (10, Time(19)));
     }
 
     #[test]

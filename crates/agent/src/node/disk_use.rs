@@ -310,7 +310,11 @@ impl Agent {
 
     /// Returns the cluster's spool, if it is filled from this node.
     fn spool_filled_by(&self, plan: &NodePlan) -> Result<Option<PathBuf>> {
-        match self.spools.get(&plan.cluster)?.is_some_and(|spooled| spooled.node == plan.id) {
+        match self
+            .spools
+            .get(&plan.cluster)?
+            .is_some_and(|spooled| spooled.node.as_ref() == Some(&plan.id))
+        {
             true => spool::path(&self.volumes.spools()?, &plan.cluster),
             false => Ok(None),
         }

@@ -29,7 +29,7 @@ use mainstay_drivers::{
     },
 };
 use mainstay_model::{Error, ErrorCode, HostId, NodeId, Result, Secret, backup::BackupMetadata};
-use mainstay_rpc::verbs::{Done, StreamNodeData};
+use mainstay_rpc::verbs::{Done, StreamNodeData, Verb};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use std::{collections::BTreeMap, path::Path, sync::Arc};
@@ -46,16 +46,7 @@ impl Agent {
         verb: StreamNodeData,
         context: &CallContext,
     ) -> Result<Done> {
-        // The hashes are compared, so that the time of the comparison reveals nothing about the
-        // password.
-        let hash = |secret: &Secret| Sha256::digest(secret.reveal());
-        let plan = self.registry.find(&verb.node)?.map(|record| record.plan);
-        let plan = plan.filter(|plan| hash(&plan.accounts.replication) == hash(&verb.password));
-        let plan = plan.ok_or_else(|| {
-            Error::forbidden(
-                "this host has no such node, or the password of its replicas is another",
-            )
-        })?;
+        let plan = self.plan_for_peer(&verb.node, &verb.password)?;
         // Servers make one copy at a time.
         let _lock = self
             .locks
@@ -89,6 +80,20 @@ impl Agent {
             std::future::pending().await
         };
         tokio::select! { result = work => result.map(|()| Done {}), never = abandoned => never }
+    }
+
+    /// Returns the node's stored plan, if `password` is that of the cluster's replicas.
+    pub(crate) fn plan_for_peer(&self, node: &NodeId, password: &Secret) -> Result<NodePlan> {
+        // The hashes are compared, so that the time of the comparison reveals nothing about the
+        // password.
+        let hash = |secret: &Secret| Sha256::digest(secret.reveal());
+        let plan = self.registry.find(node)?.map(|record| record.plan);
+        let plan = plan.filter(|plan| hash(&plan.accounts.replication) == hash(password));
+        plan.ok_or_else(|| {
+            Error::forbidden(
+                "this host has no such node, or the password of its replicas is another",
+            )
+        })
     }
 
     /// Fills the empty data directory of `node` from `upstream`, which runs on `host`.
@@ -188,7 +193,7 @@ pub(crate) type RemoteError = Arc<Mutex<Option<Error>>>;
 /// value may have the cause.
 pub(crate) async fn stream_from_peer(
     peer: &mainstay_rpc::AgentClient,
-    verb: &StreamNodeData,
+    verb: &impl Verb,
     progress: &Progress,
 ) -> Result<(RelayedSource, RemoteError)> {
     let mut chunks = peer.call_with_input(verb, None, progress).await?;
@@ -207,9 +212,9 @@ pub(crate) async fn stream_from_peer(
 }
 
 /// Writes the files that another host streams to `sink`, and returns their metadata.
-async fn copy_from_peer(
+pub(crate) async fn copy_from_peer(
     peer: &mainstay_rpc::AgentClient,
-    verb: &StreamNodeData,
+    verb: &impl Verb,
     sink: DirectorySink,
     progress: &Progress,
 ) -> Result<BackupMetadata> {
@@ -222,7 +227,7 @@ async fn copy_from_peer(
 
 /// Writes all entries of the source to the sink. A file that the sink does not want is still read,
 /// as the stream has to move past it.
-fn write_source(
+pub(crate) fn write_source(
     mut source: impl SnapshotSource,
     sink: &dyn SnapshotSink,
     progress: &Progress,

@@ -14,6 +14,7 @@ pub mod recovery;
 mod scratch;
 pub mod script;
 mod shard_parts;
+mod shard_replay;
 pub mod sinks;
 pub mod stage_restore;
 pub mod swap;

@@ -24,6 +24,8 @@ pub(super) struct ShardParts(Vec<ShardPart>);
 
 #[derive(Clone)]
 struct ShardPart {
+    /// `None` if the backup is not sharded.
+    number: Option<u32>,
     /// The directory in the snapshot. It is empty if the backup is not sharded.
     directory: PathBuf,
     metadata: BackupMetadata,
@@ -34,6 +36,7 @@ impl ShardParts {
     pub fn select(metadata: &BackupMetadata, slots: Option<&HashSlots>) -> Result<ShardParts> {
         if metadata.shards.is_empty() {
             return Ok(ShardParts(vec![ShardPart {
+                number: None,
                 directory: PathBuf::new(),
                 metadata: metadata.clone(),
             }]));
@@ -42,6 +45,7 @@ impl ShardParts {
             slots.is_none_or(|slots| !shard.slots().intersection(slots).is_empty())
         };
         let part = |shard: &ShardMetadata| ShardPart {
+            number: Some(shard.number),
             directory: ShardMetadata::directory(shard.number).into(),
             metadata: shard.metadata.clone(),
         };
@@ -56,6 +60,11 @@ impl ShardParts {
     /// Returns the metadata of the first part. `select` never returns an empty list.
     pub fn first(&self) -> &BackupMetadata {
         &self.0[0].metadata
+    }
+
+    /// Returns the number of each part's shard. Empty if the backup is not sharded.
+    pub fn numbers(&self) -> Vec<u32> {
+        self.0.iter().filter_map(|part| part.number).collect()
     }
 
     /// Maps a path in the snapshot to its restored path. `map_within_part` does that for a path
@@ -81,7 +90,7 @@ impl ShardParts {
     /// Returns the directory and the metadata of each part after a restore to the directory `data`.
     pub fn restored_in(&self, data: &Path) -> Vec<RestoredShard> {
         let part =
-            |(index, ShardPart { directory, metadata }): (usize, &ShardPart)| RestoredShard {
+            |(index, ShardPart { directory, metadata, .. }): (usize, &ShardPart)| RestoredShard {
                 directory: if index == 0 { data.into() } else { data.join(directory) },
                 facts: metadata.clone(),
             };

@@ -78,6 +78,8 @@ pub(super) struct StagedRestore<'a> {
     pub context: &'a CallContext,
     /// Whether the WAL to replay was downloaded already.
     pub is_wal_fetched: AtomicBool,
+    /// The shards of the backup that are restored. Empty if it has none.
+    pub shards: Vec<u32>,
 }
 
 /// Returns the ID of the instance that runs next to a node's data. IDs of nodes have no dot.
@@ -203,6 +205,7 @@ impl Agent {
         }
         // Fetch the files: only those that differ from `start` if possible, otherwise all.
         let parts = ShardParts::select(&metadata, verb.slots.as_ref())?;
+        staged.shards = parts.numbers();
         let FetchedFiles { sink, bytes, delta } = match self
             .fetch_delta(&staged, storage.as_ref(), start)
             .await?
@@ -228,8 +231,12 @@ impl Agent {
         };
         let prepared = with_heartbeat(&context.progress, "checking the files", preparing).await?;
         let mut checks = require_passed_except_counts(prepared)?;
-        if let Some(replay) = &verb.replay {
-            self.fetch_wal(&staged, replay).await?;
+        match &verb.replay {
+            Some(replay) if staged.shards.is_empty() => self.fetch_wal(&staged, replay).await?,
+            Some(replay) => checks.extend(require_passed_except_counts(
+                Box::pin(self.prepare_shard_replays(&staged, &parts, replay)).await?,
+            )?),
+            None => {}
         }
         self.save_stage_marker(&staged, Stage::Prepared).await?;
         // Run the engine on the data. If that fails, its log may show that the data is damaged.
@@ -307,6 +314,7 @@ impl Agent {
             instance: isolated_instance_id(&verb.plan.id, label),
             context,
             is_wal_fetched: AtomicBool::new(false),
+            shards: vec![],
         })
     }
 
@@ -397,6 +405,8 @@ impl Agent {
     ) -> Result<RestoreChecks> {
         let engine = self.engine(&staged.verb.plan.engine)?;
         let progress = &staged.context.progress;
+        let mut shards = parts.restored_in(&staged.node.paths.data);
+        let mut checks = Box::pin(self.replay_further_shards(staged, &mut shards)).await?;
         progress.start_phase("starting the restored database in isolation");
         let mut service = engine.service_for(&staged.node).await?;
         service.spec.restarts = 0;
@@ -407,15 +417,13 @@ impl Agent {
         progress.start_phase("checking the restored database");
         let metadata = parts.first();
         let slots = staged.verb.slots.as_ref();
-        let shards = parts.restored_in(&staged.node.paths.data);
-        let mut checks = vec![];
         // The keys of several shards are merged into one node, which keeps only those in `slots`.
         let is_merged = shards.len() > 1 || slots.is_some();
         if is_merged {
             let merging = self.sharding(&staged.verb.plan)?.merge(&staged.node, &shards, slots);
-            checks = require_passed_except_counts(
+            checks.extend(require_passed_except_counts(
                 with_heartbeat(progress, "choosing the keys of the shard", merging).await?,
-            )?;
+            )?);
         }
         // After WAL was replayed or parts were merged, the numbers from the end of the backup no
         // longer apply.

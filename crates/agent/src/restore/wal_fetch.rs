@@ -6,6 +6,7 @@ use crate::{
     host::files::blocking,
     node::{heartbeat::with_heartbeat, locks::cancelled},
     restore::{sinks::DirectorySink, stage_restore::StagedRestore},
+    wal::rounds::RoundFileName,
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use mainstay_drivers::{
@@ -101,6 +102,18 @@ impl Agent {
         replay: &WalReplay,
     ) -> Result<()> {
         let archiver = self.wal_archiver(&staged.verb.plan.engine)?;
+        let fetched = self.place_wal(staged, replay).await?;
+        let target = replay.target();
+        let preparing = archiver.prepare_replay(&staged.node, &fetched, &target);
+        with_heartbeat(&staged.context.progress, "reading the WAL archive", preparing).await
+    }
+
+    /// Puts the WAL into the data directory, and returns the directory with its parts.
+    pub(super) async fn place_wal(
+        &self,
+        staged: &StagedRestore<'_>,
+        replay: &WalReplay,
+    ) -> Result<PathBuf> {
         let paths = &staged.node.paths;
         let download = Download::new(replay, &paths.data);
         // If `with_wal_download` has fetched the WAL already, it only has to be moved.
@@ -111,9 +124,7 @@ impl Agent {
             download.show();
             Box::pin(self.download_wal(staged, &download)).await?;
         }
-        let target = replay.target();
-        let preparing = archiver.prepare_replay(&staged.node, &download.dir, &target);
-        with_heartbeat(&staged.context.progress, "reading the WAL archive", preparing).await
+        Ok(download.dir)
     }
 
     /// Downloads all parts. After a failure it waits for the parts that are under way, so that
@@ -175,8 +186,13 @@ impl Agent {
             .strip_prefix(root.path())
             .map_err(Error::internal)?
             .join(number.to_string());
+        let shards = staged.shards.clone();
         let map_path = move |snapshot_path: &Path| {
-            snapshot_path.starts_with(SEGMENTS_DIR).then(|| part_dir.join(snapshot_path))
+            let is_of_other_shard = !shards.is_empty()
+                && RoundFileName::of_path(snapshot_path)
+                    .is_some_and(|file| !shards.contains(&file.shard));
+            (snapshot_path.starts_with(SEGMENTS_DIR) && !is_of_other_shard)
+                .then(|| part_dir.join(snapshot_path))
         };
         let sink = Arc::new(DirectorySink::new(root.open(".")?, staged.owner.clone(), map_path));
         let result = storage

@@ -16,9 +16,13 @@ use crate::{
         copies::{STORAGE_TIMEOUT, with_stall_timeout, with_storage_timeout},
     },
     host::{files::blocking, owner::Owner},
-    node::{heartbeat::with_heartbeat, lifecycle::require_current_generation_if_given},
+    node::{
+        heartbeat::with_heartbeat, lifecycle::require_current_generation_if_given,
+        volumes::DirectoryState,
+    },
     wal::{
         change_index::{self, CHANGES_FILE, PartChanges},
+        rounds,
         spool::{self, SpooledChain},
     },
 };
@@ -138,7 +142,7 @@ impl Agent {
     ) -> Result<PathBuf> {
         let cluster = &verb.plan.cluster;
         let instance = receiver_id(&verb.plan.cluster);
-        let wanted = SpooledChain { chain: verb.chain.clone(), node: verb.plan.id.clone() };
+        let wanted = SpooledChain { chain: verb.chain.clone(), node: Some(verb.plan.id.clone()) };
         let recorded = self.spools.get(cluster)?;
         let is_new_chain = recorded.as_ref().is_none_or(|s| s.chain != wanted.chain);
         let owner = Owner::for_user(node.installed.user.as_deref())?;
@@ -200,11 +204,11 @@ impl Agent {
                 "the WAL on this host does not match the WAL archive",
             )
         })?;
-        let segments = self.wal_archiver(&verb.plan.engine)?.list_segments(
-            &spool,
-            verb.from,
-            verb.to.bytes,
-        )?;
+        let (from, to) = (verb.from, verb.to.bytes);
+        let segments = match verb.plan.shard {
+            Some(_) => rounds::list(&spool, from, to)?,
+            None => self.wal_archiver(&verb.plan.engine)?.list_segments(&spool, from, to)?,
+        };
         // A file without a range, such as a timeline history file, holds no WAL.
         if segments.iter().all(|segment| segment.range.is_none()) {
             return Err(Error::unavailable(
@@ -213,7 +217,6 @@ impl Agent {
             ));
         }
         let mut source = Box::new(SpoolSource::new(&verb, segments));
-        let (from, to) = (verb.from, verb.to.bytes);
         match blocking(move || change_index::collect(&spool, from, to)).await {
             Ok(changes) => source.add_changes(changes)?,
             Err(e) => tracing::warn!("a part of the WAL archive has no list of changes: {e}"),
@@ -245,11 +248,23 @@ impl Agent {
     /// its next start as a replica, or when the next chain begins.
     async fn release_retained_wal(&self, nodes: &[NodePlan]) -> Result<()> {
         for plan in nodes {
-            if self.registry.find(&plan.id)?.is_some() && self.is_running(&plan.id).await? {
+            if plan.shard.is_some() {
+                self.release_shard_node(plan).await?;
+            } else if self.registry.find(&plan.id)?.is_some() && self.is_running(&plan.id).await? {
                 self.wal_archiver(&plan.engine)?.release_wal(&self.node(plan).await?).await?;
             }
         }
         Ok(())
+    }
+
+    /// Deletes what a node of a shard has kept for the archive, also if it is stopped.
+    pub(super) async fn release_shard_node(&self, plan: &NodePlan) -> Result<()> {
+        let Some(root) = self.volumes.root(&plan.id)? else { return Ok(()) };
+        if root.dir_state(spool::SHARD_DIR)? == DirectoryState::Missing {
+            return Ok(());
+        }
+        self.wal_archiver(&plan.engine)?.release_wal(&self.node(plan).await?).await?;
+        blocking(move || root.discard(spool::SHARD_DIR)).await
     }
 
     /// Stops the receiver and deletes the spool, if the WAL comes from this node.
@@ -258,7 +273,7 @@ impl Agent {
         node: &NodeId,
         cluster: &ClusterId,
     ) -> Result<()> {
-        if self.spools.get(cluster)?.is_some_and(|s| s.node == *node) {
+        if self.spools.get(cluster)?.is_some_and(|s| s.node.as_ref() == Some(node)) {
             self.remove_spool(cluster).await?;
         }
         Ok(())
@@ -333,7 +348,7 @@ pub(crate) fn trim_segments(
     Ok(())
 }
 
-fn spool_size(spool: &Path) -> Result<u64> {
+pub(super) fn spool_size(spool: &Path) -> Result<u64> {
     let mut total = 0;
     for entry in files::read_dir(spool)? {
         total += entry?.metadata().map_or(0, |m| m.len());
@@ -397,12 +412,14 @@ impl SpoolSource {
             (KEY_LAST_SEGMENT, name(with_wal.last())),
             (KEY_CHAIN, verb.chain.clone()),
         ];
+        // The segments of one round of all shards count as one.
+        let count = with_wal.chunk_by(|segment, next| segment.range == next.range).count();
         let metadata = BackupMetadata {
             engine: verb.plan.engine.clone(),
             engine_version: verb.plan.version.clone(),
             history: verb.to.history.clone(),
             stop: Some(verb.to.clone()),
-            exact: [(KEY_SEGMENT_COUNT.to_string(), with_wal.len() as u64)].into(),
+            exact: [(KEY_SEGMENT_COUNT.to_string(), count as u64)].into(),
             names: names.into_iter().map(|(key, value)| (key.to_string(), value)).collect(),
             node: verb.plan.name.clone(),
             stopped_at: Some(verb.until),
@@ -456,7 +473,7 @@ impl SnapshotSource for SpoolSource {
 
 /// Returns the snapshot entry of a segment. Bytes beyond the end of the WAL are replaced by zeros,
 /// as they may still change.
-fn segment_entry(segment: WalSegment) -> SourceEntryKind {
+pub(super) fn segment_entry(segment: WalSegment) -> SourceEntryKind {
     let size = segment.size;
     let valid_bytes = segment.valid_bytes;
     let open = move || {

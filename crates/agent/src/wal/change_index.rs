@@ -177,6 +177,31 @@ async fn read_round(
     .await
 }
 
+/// Adds the changes that the shards have read in one round, in place of those of an interrupted
+/// one. `archived` is as for [`advance`].
+pub(super) fn add_round(
+    spool: &Path,
+    (from, to): (u64, u64),
+    changes: &[Change],
+    is_complete: bool,
+    archived: u64,
+) -> Result<()> {
+    for file in list(spool)?.iter().filter(|file| file.from >= from || file.to < archived) {
+        files::remove_file(&file.path)?;
+    }
+    for kind in [ALL, NOTABLE] {
+        let mut writer = ChangeWriter { path: round_path(spool, kind, from, to), encoder: None };
+        for change in changes.iter().filter(|change| kind == ALL || change.is_notable()) {
+            writer.push(change)?;
+        }
+        writer.finish()?;
+    }
+    if !is_complete {
+        files::create(round_path(spool, UNREAD, from, to))?;
+    }
+    write_state(spool, to, &[])
+}
+
 /// The changes of one part of the archive.
 #[derive(Default)]
 pub(super) struct PartChanges {

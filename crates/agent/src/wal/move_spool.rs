@@ -70,7 +70,9 @@ impl Agent {
             relay::write_all(|| Ok(next_message()), &sink).and_then(|()| Ok(sink.sync()?))
         })
         .await?;
-        self.spools.put(cluster, SpooledChain { chain: verb.chain, node: verb.plan.id }).await?;
+        self.spools
+            .put(cluster, SpooledChain { chain: verb.chain, node: Some(verb.plan.id) })
+            .await?;
         Ok(Done {})
     }
 }

@@ -68,7 +68,7 @@ impl Agent {
             .await?;
         if refusal.is_none() {
             self.spools
-                .put(cluster, SpooledChain { chain: verb.chain, node: verb.plan.id.clone() })
+                .put(cluster, SpooledChain { chain: verb.chain, node: Some(verb.plan.id.clone()) })
                 .await?;
         }
         Ok(refusal)

@@ -13,12 +13,16 @@ use mainstay_model::{ClusterId, NodeId, Result};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
+/// The directory next to the data of a shard's primary, in which its WAL waits for the first host.
+pub(crate) const SHARD_DIR: &str = "wal-spool";
+
 /// The record of a spool: the WAL chain that it holds, and the node that the WAL comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SpooledChain {
     #[serde(rename = "line")]
     pub chain: String,
-    pub node: NodeId,
+    /// `None` if it comes from shards.
+    pub node: Option<NodeId>,
 }
 
 /// The directory with the records of all spools.

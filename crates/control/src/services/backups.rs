@@ -25,6 +25,7 @@ pub mod restore_tests;
 pub mod schedules;
 pub mod self_backup;
 pub mod self_backup_timing;
+pub(crate) mod shard_wal;
 pub(crate) mod spool_limit;
 pub mod wal_archiver;
 pub mod wal_catalogue;

@@ -178,8 +178,6 @@ pub(crate) fn new_node_records_on(
             created_at: app.now(),
         })
         .collect();
-    // A WAL archive has the writes of only one primary, so a restored cluster may lose its setting.
-    cluster.pitr = cluster.pitr.take().filter(|_| shards.is_none());
     cluster.next_node += nodes.len() as i64;
     cluster.primary = nodes.first().map(|n| n.id.clone());
     let shard = |(number, nodes): (u32, &[Node])| Shard {

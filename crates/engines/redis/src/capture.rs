@@ -42,7 +42,13 @@ pub(super) async fn capture(
     progress: &Progress,
 ) -> Result<Box<dyn SnapshotSource>> {
     let mut session = admin_session(node).await?;
-    let is_archived = node.plan.archives_wal && node.plan.shard.is_none();
+    let shard = if cluster::is_member(node) {
+        Some(stable_slots_and_epoch(&mut session, &node.plan.name).await?)
+    } else {
+        None
+    };
+    // A shard on another host is read with the plan that is stored there, which may be outdated.
+    let is_archived = shard.as_ref().map_or(node.plan.archives_wal, |(slots, _)| !slots.is_empty());
     let locator = if is_archived { Some(Locator::prepare(node, &mut session).await) } else { None };
     let (fork, location) = locator.map(locate_after_fork).unzip();
     let info_before = session.info().await?;
@@ -54,11 +60,6 @@ pub(super) async fn capture(
     }
     let version =
         info_before.text(flavour.version_field).unwrap_or(&node.installed.version).to_string();
-    let shard = if cluster::is_member(node) {
-        Some(stable_slots_and_epoch(&mut session, &node.plan.name).await?)
-    } else {
-        None
-    };
     let metadata = BackupMetadata {
         slots: shard.as_ref().map(|(slots, _)| slots.clone()),
         engine: flavour.name.into(),

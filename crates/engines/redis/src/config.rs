@@ -137,7 +137,7 @@ fn served_lines(node: &Node) -> Vec<Line> {
         ("repl-backlog-size", "16mb".into()),
     ];
     // A replica needs the times too, as its file continues the WAL archive after a promotion.
-    if !keydb::is_keydb_node(node) && node.plan.shard.is_none() {
+    if !keydb::is_keydb_node(node) {
         lines.push(("aof-timestamp-enabled", "yes".into()));
     }
     lines.extend(

@@ -115,7 +115,8 @@ pub fn consistent_at(base: &Backup) -> Option<Time> {
 /// a backup, and yet an earlier time, which would keep them from being replayed.
 pub fn end_past_backups(part: &WalPart, backups: &[Backup]) -> Option<Time> {
     let end_of = |base: &Backup| {
-        let metadata = base.metadata.as_ref()?;
+        // One shard's writes say nothing about the time that the others have reached.
+        let metadata = base.metadata.as_ref().filter(|metadata| metadata.shards.is_empty())?;
         let stop = metadata.stop.as_ref()?;
         let is_passed = stop.history == part.history && (part.from..part.to).contains(&stop.bytes);
         let is_earlier = is_made_during(base, part) && base.created_at <= part.stored_at;

@@ -144,6 +144,25 @@ pub fn backup_obstacle(cluster: &Cluster, probes: &NodeProbes) -> Option<Message
         .or_else(|| describe_slot_gaps(cluster, probes).map(Message::from))
 }
 
+/// Returns the shards that have slots, each with them, or why their WAL cannot be archived now. A
+/// shard without slots has no writes, so it need not run.
+pub fn archived_shards<'a>(
+    cluster: &'a Cluster,
+    probes: &NodeProbes,
+) -> Result<Vec<(&'a Shard, HashSlots)>> {
+    let settled = |shard: &'a Shard| {
+        let state = primary_state(shard, probes)?;
+        let has_slots = state.is_up && state.open.is_empty() && !state.slots.is_empty();
+        has_slots.then(|| (shard, state.slots.clone()))
+    };
+    let shards = Vec::from_iter(cluster.setup.shards.iter().filter_map(settled));
+    if HashSlots::is_partition(shards.iter().map(|(_, slots)| slots)) {
+        return Ok(shards);
+    }
+    let reason = backup_obstacle(cluster, probes).unwrap_or_else(|| "slots are being moved".into());
+    Err(Error::unavailable(ErrorCode::ShardDown, reason))
+}
+
 /// Describes a move of slots that was begun and not finished, if a primary has open slots.
 pub fn unfinished_move(cluster: &Cluster, probes: &NodeProbes) -> Option<Message> {
     let name = &cluster.name;

@@ -105,6 +105,9 @@ pub struct WalReplay {
     /// The change at which the replay stops. `until` is then just before or after its time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop: Option<mainstay_drivers::changes::ReplayStop>,
+    /// The shard that has that change. The others are replayed up to `until`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_shard: Option<u32>,
 }
 
 impl WalReplay {

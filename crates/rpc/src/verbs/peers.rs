@@ -40,12 +40,13 @@ verbs! {
 pub const ALL: &[&str] = NAMES;
 
 /// The verbs that a host may send to any other host, not only to the first.
-pub const HOST_TO_HOST: [&str; 6] = [
+pub const HOST_TO_HOST: [&str; 7] = [
     super::PollReplica::NAME,
     super::DeferTakeover::NAME,
     super::SealReplica::NAME,
     super::GetReplicaPositions::NAME,
     super::StreamNodeData::NAME,
+    super::StreamShardWal::NAME,
     super::IsFirstHostAlertHandled::NAME,
 ];
 

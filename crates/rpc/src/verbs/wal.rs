@@ -1,11 +1,11 @@
 //! Verbs for WAL archives.
 
-use super::{Done, SpoolStatus, StoredWalPart, Verb, peers::RepositoryRights};
+use super::{Done, ShardSource, SpoolStatus, StoredWalPart, Verb, peers::RepositoryRights};
 use mainstay_drivers::{
     engine::NodePlan,
     storage::{RepositoryRef, SnapshotLabel},
 };
-use mainstay_model::{ClusterId, NodeId, Time, node::WalPosition};
+use mainstay_model::{ClusterId, NodeId, Secret, Time, node::WalPosition, shard::HashSlots};
 use serde::{Deserialize, Serialize};
 
 verbs! {
@@ -14,6 +14,15 @@ verbs! {
     /// before `trim_before`, and the oldest WAL while the spool exceeds `limit_bytes`. The running
     /// nodes in `others` stop retaining WAL for the archive.
     SpoolWal as "KeepLog" { plan: NodePlan, others: Vec<NodePlan>, #[serde(rename = "line")] chain: String, trim_before: u64, limit_bytes: u64 } -> SpoolStatus where on plan.id;
+    /// Like `SpoolWal`, for the primaries of all shards that have slots. For the first host only.
+    /// The WAL that a shard has not delivered yet may take `shard_limit_bytes` on its own host.
+    SpoolShardWal { cluster: ClusterId, shards: Vec<(ShardSource, HashSlots)>, chain: String, trim_before: u64, limit_bytes: u64, shard_limit_bytes: u64 } -> SpoolStatus;
+    /// Streams the WAL of a shard's primary after the position `after`, or begins a WAL chain, for a
+    /// host that knows the `password` of the replicas. `reader` is the state with which the changes
+    /// in that WAL are read.
+    StreamShardWal { node: NodeId, password: Secret, after: Option<u64>, reader: Option<Vec<u8>>, limit_bytes: u64 } -> Done;
+    /// Makes a former primary of a shard delete what it has kept for the WAL archive.
+    ReleaseShardWal { plan: NodePlan } -> Done where on plan.id;
     /// Stores the spooled WAL of `chain` after `from` and up to `to` as one part, which
     /// counts only once it was read back. Idempotent for the same `label.backup`. Then deletes the
     /// superseded snapshots in `garbage`, if possible.

@@ -123,7 +123,7 @@ function shapeOf(
 export const hasFailover = ({ mode }: Choice): boolean => mode === 'primary-replica';
 
 export const canPitr = ({ engine, mode }: Choice): boolean =>
-  mode !== 'multi-primary' && mode !== 'sharded' && engine.capabilities.includes('point_in_time');
+  mode !== 'multi-primary' && engine.capabilities.includes('point_in_time');
 
 export const hourText = (hour: number): string => `${String(hour).padStart(2, '0')}:00`;
 

@@ -187,6 +187,7 @@ impl Agent {
             instance: staged.instance.clone(),
             context: staged.context,
             is_wal_fetched: AtomicBool::new(false),
+            shards: vec![],
         };
         self.save_stage_marker(&unverified, Stage::Fetching).await?;
         let sink = self.clone_sink(&unverified)?;

@@ -14,7 +14,7 @@ use crate::{
             cluster_storages,
             last_writes::{LastWrites, WalEnd},
             offsite::needs_idle_uploads,
-            wal_archiver,
+            wal_archiver, wal_catalogue,
         },
         clusters::topology::Topology,
         storages::repositories,
@@ -93,6 +93,26 @@ pub(crate) async fn archive_before_release(app: &App, topology: &Topology) -> Re
         );
     }
     Ok(())
+}
+
+/// Ends the WAL chain before slots are moved, as the shards' WAL has no common order in which a moved
+/// key is in exactly one of them. A failure to archive the last WAL is only logged.
+pub(crate) async fn end_before_move(app: &App, topology: &Topology) -> Result<()> {
+    let cluster = &topology.cluster;
+    if app.wal_archive_state(&cluster.id).await?.is_none_or(|archive| archive.chain.is_none()) {
+        return Ok(());
+    }
+    if let Err(e) = archive_now(app, topology).await {
+        tracing::warn!(
+            inside = e.internal_detail,
+            "the recovery window of {} ends before its slots were moved: {e}",
+            cluster.name
+        );
+    }
+    let mut tx = app.store.begin_write().await?;
+    wal_catalogue::end_chain(&mut tx, &cluster.id, app.now(), "slots were moved between shards")
+        .await?;
+    store::commit(tx).await
 }
 
 /// Archives all WAL that a running cluster has written so far.
@@ -266,7 +286,8 @@ impl Uploader<'_> {
             until: self.until,
             garbage: vec![],
         };
-        let stored = self.app.agent.on(self.topology.primary()?.host.as_ref()).call(&verb).await?;
+        let host = self.app.wal_archive_state(&cluster.id).await?.and_then(|archive| archive.host);
+        let stored = self.app.agent.on(host.as_ref()).call(&verb).await?;
         let end = stored.to.clone();
         wal_archiver::record_changes(self.app, &cluster.id, self.chain, &stored, 0).await?;
         Ok((wal_archiver::new_part(self.app, cluster, self.chain, storage, &id, stored), end))

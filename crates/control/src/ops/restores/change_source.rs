@@ -88,6 +88,9 @@ impl ChangeSource {
             replay.until = change.at;
             replay.stop = Some(changes::stop_at(change, true));
         }
+        let mut shards = backup.metadata.iter().flat_map(|metadata| &metadata.shards);
+        let slots =
+            shards.find(|shard| Some(shard.number) == change.shard()).map(|shard| shard.slots());
         let plan = self.plan(cx, node).await?;
         call_agent_on(cx, self.host.as_ref(), PrepareNode { plan: plan.clone() }).await?;
         let restore = StageRestore {
@@ -98,7 +101,7 @@ impl ChangeSource {
             restore_test: None,
             replay: Some(replay),
             accept_differences: false,
-            slots: None,
+            slots,
         };
         // An engine with partial restores has no transactions across databases.
         let database = change.effects.first().and_then(|effect| effect.database.clone());

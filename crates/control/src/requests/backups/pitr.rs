@@ -181,10 +181,6 @@ pub async fn resolve_config(
         let why = "point-in-time recovery is not available in the mode multi-primary; schedule frequent backups instead";
         return Err(Error::conflict(ErrorCode::NoPointInTime, why));
     }
-    if cluster.is_sharded() {
-        let why = "point-in-time recovery is not available for a cluster with shards; schedule frequent backups instead";
-        return Err(Error::conflict(ErrorCode::NoPointInTime, why));
-    }
     let before = cluster.pitr.as_ref();
     let keep_days = request.keep_days.or(before.map(|k| k.keep_days)).unwrap_or(DEFAULT_KEEP_DAYS);
     if !(1..=3650).contains(&keep_days) {

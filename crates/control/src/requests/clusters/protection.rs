@@ -69,7 +69,6 @@ pub(crate) async fn restored_access(
 /// The request for point-in-time recovery of a cluster whose user has not chosen.
 pub(crate) async fn default_pitr(app: &App, cluster: &Cluster) -> Result<dto::SetPointInTime> {
     let is_possible = !cluster.is_multi_primary()
-        && !cluster.is_sharded()
         && app.engine_supports(&cluster.engine, "point_in_time").await?;
     Ok(dto::SetPointInTime {
         on: is_possible && app.options.protects_by_default,

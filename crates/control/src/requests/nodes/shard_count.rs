@@ -150,8 +150,8 @@ async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedReshard
                 warnings.len()
             });
     }
-    if cluster.pitr.is_some() {
-        let warning = "point-in-time recovery is turned off, as it is not available with shards";
+    if cluster.pitr.is_some() && (converts || !moves.is_empty()) {
+        let warning = "the recovery window will have a gap, until a new backup follows the change";
         warnings.push(Message::from(warning.to_string()));
     }
     let large_keys = large_key_warnings(app, &topology, &moves).await?;

@@ -92,6 +92,16 @@ pub(super) async fn find_transfer(
         "single keys cannot be restored into it",
         "restore them into a cluster without shards",
     )?;
+    transfer_to(app, project, target, request).await
+}
+
+/// Like [`find_transfer`], for a running cluster that may have shards.
+pub(super) async fn transfer_to(
+    app: &App,
+    project: &ProjectId,
+    target: Cluster,
+    request: &RestoreRequest,
+) -> Result<Transfer> {
     let Source { backup, replay } = source::find(app, project, request).await?;
     crate::services::clusters::masking::require_unmasked_data_allowed(
         app,

@@ -498,11 +498,7 @@ async fn plan_new(
     let access = protection::restored_access(app, &source.backup.cluster, None).await?;
     let origin_name = source.backup.cluster_name.as_str();
     restore::add_inherited_settings(&mut plan, origin_name, origin.as_ref(), &access);
-    // A cluster with shards has no point-in-time recovery.
-    let protected_like = origin
-        .clone()
-        .map(|origin| Cluster { pitr: origin.pitr.filter(|_| shards.is_none()), ..origin });
-    plan.notes.push(restore::describe_protection(protected_like.as_ref(), is_copy));
+    plan.notes.push(restore::describe_protection(origin.as_ref(), is_copy));
     plan.notes
         .extend(expires_at.map(|at| format!("it is deleted at {at}, without a final backup")));
     if source.backup.metadata.as_ref().is_some_and(|facts| !facts.users.is_empty()) {

@@ -11,11 +11,13 @@ use mainstay_model::{
     ActionKind, ClusterId, Error, ErrorCode, OptionalExtension, ProjectId, RestoreId, Result,
     StorageId, Time,
     backup::{Backup, StoredCopy},
+    change::StoredChange,
     restore::is_latest,
     time_input,
     wal::PitrConfig,
 };
 use mainstay_rpc::verbs::GetBackupMetadata;
+use mainstay_store as store;
 use std::time::Duration;
 
 /// How long a storage may take to say that it has a copy, before another one is preferred.
@@ -128,15 +130,36 @@ pub(super) async fn find(
     Ok(Source { backup: chosen.base, replay: Some(Replay { until, bytes, parts, view }) })
 }
 
-/// A warning if the engine cannot stop exactly at the point in time of a request that was found
-/// valid.
+/// A warning if a valid request does not get the data that its point in time suggests: it is just
+/// after a change in another shard, or the engine cannot stop exactly there.
 pub async fn time_warning(app: &App, engine: &str, request: &RestoreRequest) -> Option<String> {
     let until = time_input::parse(request.until.as_deref()?, app.now(), None).ok()?.timestamp();
+    let next = services::backups::changes::just_after(app, until.into()).await.unwrap_or_default();
+    if let Some(change) = next.iter().find(|stored| stored.change.shard().is_some()) {
+        return other_shard_warning(app, change).await;
+    }
     let facts = services::hosts::engines::properties(app, engine).await.ok()??;
     let warning = whole_second_warning(until.into()).filter(|_| facts.logs_whole_seconds)?;
     // A restore stops exactly before a known change.
-    let next = services::backups::changes::just_after(app, until.into()).await.unwrap_or_default();
     next.is_empty().then_some(warning)
+}
+
+/// A client's `FLUSHALL` is one change in each shard, and only the first is before all of them.
+async fn other_shard_warning(app: &App, stored: &StoredChange) -> Option<String> {
+    const SECONDS: i64 = 60;
+    const LIMIT: usize = 100;
+    let change = &stored.change;
+    let period = change.at.plus_seconds(-SECONDS)..=change.moment_before();
+    let mut conn = app.store.read().await.ok()?;
+    let earlier =
+        store::data_changes::notable(&mut conn, &stored.cluster, period, LIMIT).await.ok()?;
+    let first = earlier.iter().rfind(|other| other.change.shard() != change.shard())?;
+    Some(format!(
+        "change {} {} shortly before, and those keys will be missing; to get them too, restore to \
+         before that change",
+        first.id,
+        first.change.describe(None)
+    ))
 }
 
 async fn latest_backup(app: &App, project: &ProjectId, request: &RestoreRequest) -> Result<Backup> {

@@ -12,12 +12,12 @@ use crate::{
         call::{Call, Plan, Preview},
         restores::{
             changes::{Viewer, find},
-            extract::{Transfer, find_transfer},
+            extract::{Transfer, transfer_to},
             source::RestoreRequest,
         },
         submit::submit,
     },
-    services::clusters::topology,
+    services::clusters::{require_running, topology},
 };
 use mainstay_api_types as dto;
 use mainstay_drivers::{changes::UndoSpec, extract::ExtractSpec};
@@ -52,7 +52,8 @@ pub async fn undo_change(call: Call, id: String, request: dto::UndoChange) -> Re
         to: Some(cluster.id.to_string()),
         ..RestoreRequest::default()
     };
-    let transfer = find_transfer(app, &call.project.id, &moment)
+    require_running(&cluster)?;
+    let transfer = transfer_to(app, &call.project.id, cluster.clone(), &moment)
         .await
         .map_err(|e| e.context(format!("the data before change {} cannot be read", stored.id)))?;
     let Transfer { backup, storage, host, .. } = &transfer;

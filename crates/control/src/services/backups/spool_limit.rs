@@ -6,7 +6,10 @@
 
 use crate::{
     App,
-    services::{backups::wal_archiver, clusters::topology},
+    services::{
+        backups::{shard_wal, wal_archiver},
+        clusters::topology,
+    },
 };
 use mainstay_model::{ClusterId, Result, StorageId, cluster::DesiredState};
 use mainstay_rpc::verbs::SpoolWal;
@@ -26,7 +29,7 @@ pub(crate) async fn enforce(app: &App, cluster: &ClusterId) -> Result<()> {
     let is_receiving = topology.cluster.desired_state == DesiredState::Running
         && topology.cluster.phase.is_none()
         && archive.resuming.is_none()
-        && archive.node.as_ref() == Some(&primary.id);
+        && (topology.cluster.is_sharded() || archive.node.as_ref() == Some(&primary.id));
     if !is_receiving {
         return Ok(());
     }
@@ -44,16 +47,13 @@ pub(crate) async fn enforce(app: &App, cluster: &ClusterId) -> Result<()> {
         .filter(is_working)
         .map(|storage| wal_archiver::next_part(&parts, storage, chain, now).0)
         .min();
-    let verb = SpoolWal {
-        plan: topology.primary_plan()?,
-        others: vec![],
-        chain: chain.id.clone(),
-        trim_before: needed_from.unwrap_or(0),
-        limit_bytes: if needed_from.is_some() {
-            wal_archiver::NO_SPOOL_LIMIT
-        } else {
-            app.options.wal_spool_bytes
-        },
-    };
+    let trim_before = needed_from.unwrap_or(0);
+    let limit_bytes =
+        needed_from.map_or(app.options.wal_spool_bytes, |_| wal_archiver::NO_SPOOL_LIMIT);
+    if topology.cluster.is_sharded() {
+        return shard_wal::collect(app, &topology, chain, trim_before, limit_bytes).await.map(drop);
+    }
+    let plan = topology.primary_plan()?;
+    let verb = SpoolWal { plan, others: vec![], chain: chain.id.clone(), trim_before, limit_bytes };
     app.agent.call(&verb).await.map(drop)
 }

@@ -6,7 +6,7 @@ use crate::{
     App,
     services::{
         backups::{
-            changes,
+            changes, shard_wal,
             wal_catalogue::{close_chain, new_chain},
         },
         clusters::topology::{self, Topology},
@@ -46,6 +46,9 @@ const RETAIN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 pub async fn ensure_archiving(app: &App, cluster: &Cluster) -> Result<(WalChain, SpoolStatus)> {
     let _lock = app.archive_locks.acquire(&cluster.id).await;
     let topology = topology::load(app, &cluster.id).await?;
+    if topology.cluster.is_sharded() {
+        return ensure_archiving_of_shards(app, cluster, &topology).await;
+    }
     move_spool_to_primary(app, &topology).await?;
     resume_if_due(app, &topology).await?;
     let (spool, ()) = tokio::join!(
@@ -70,6 +73,42 @@ pub async fn ensure_archiving(app: &App, cluster: &Cluster) -> Result<(WalChain,
         update_state(app, &cluster.id, |archive| archive.node = Some(primary.clone())).await?;
     }
     Ok((chain, spool))
+}
+
+/// The spool of a cluster with shards is on the first host. Another host has one only from before
+/// the conversion, or from when it was the first host.
+async fn ensure_archiving_of_shards(
+    app: &App,
+    cluster: &Cluster,
+    topology: &Topology,
+) -> Result<(WalChain, SpoolStatus)> {
+    if let Some(host) = load_state(app, &cluster.id).await?.host {
+        let release = ReleaseWal { cluster: cluster.id.clone(), nodes: vec![] };
+        if let Err(e) = app.agent.on(Some(&host)).call(&release).await {
+            tracing::warn!("old WAL of {} stays on another host: {e}", cluster.name);
+        }
+        update_state(app, &cluster.id, |archive| {
+            archive.host = None;
+            if archive.received.is_some() {
+                close_chain(archive, app.now(), "another host has become the first host");
+            }
+        })
+        .await?;
+    }
+    let chain = ensure_chain(app, &cluster.id).await?;
+    let trim_before = needed_from(app, cluster, &chain).await?;
+    let spool = shard_wal::collect(app, topology, &chain, trim_before, NO_SPOOL_LIMIT).await?;
+    Ok((chain, spool))
+}
+
+/// Returns the lowest position that any storage still needs from the spool.
+async fn needed_from(app: &App, cluster: &Cluster, chain: &WalChain) -> Result<u64> {
+    let parts = app.wal_parts(&cluster.id).await?;
+    let storages = cluster.pitr.iter().flat_map(|pitr| &pitr.storages);
+    Ok(storages
+        .map(|storage| next_part(&parts, storage, chain, app.now()).0)
+        .min()
+        .unwrap_or(u64::MAX))
 }
 
 async fn load_state(app: &App, cluster: &ClusterId) -> Result<WalArchiveState> {
@@ -213,13 +252,7 @@ async fn ensure_receiver(
     let primary = topology.primary()?.id.clone();
     let others = topology.replicas().map(|n| topology.plan(n)).collect::<Result<Vec<_>>>()?;
     let chain = ensure_chain(app, &cluster.id).await?;
-    // The spool keeps the WAL from the lowest position that any storage still needs.
-    let mut trim_before = u64::MAX;
-    let parts = app.wal_parts(&cluster.id).await?;
-    for storage in cluster.pitr.iter().flat_map(|k| &k.storages) {
-        let (needed_from, _) = next_part(&parts, storage, &chain, app.now());
-        trim_before = trim_before.min(needed_from);
-    }
+    let trim_before = needed_from(app, cluster, &chain).await?;
     let plan = topology.plan_of(&primary)?;
     let verb = SpoolWal {
         plan,

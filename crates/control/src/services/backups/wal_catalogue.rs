@@ -248,7 +248,14 @@ pub(crate) async fn replay_before(
     let mut chosen = choose_for_restore(app, &base.cluster, Some(&base), until).await?;
     reach(&mut chosen, &app.wal_parts(&base.cluster).await?, stored)?;
     let stop = Some(changes::stop_at(&stored.change, false));
-    Ok(WalReplay { until, is_end: false, stop, ..build_replay(app, &chosen, until).await? })
+    let stop_shard = stored.change.shard();
+    Ok(WalReplay {
+        until,
+        is_end: false,
+        stop,
+        stop_shard,
+        ..build_replay(app, &chosen, until).await?
+    })
 }
 
 /// Lets a backup that was found in a storage be the base of a restore that has begun, which checks
@@ -281,6 +288,7 @@ pub(crate) async fn build_replay(
         parts: chosen.parts.iter().map(|p| p.snapshot.clone()).collect(),
         bytes,
         stop: None,
+        stop_shard: None,
     })
 }
 

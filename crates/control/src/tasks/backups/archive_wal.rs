@@ -9,6 +9,7 @@ use crate::{
     App,
     ops::{
         backups::{child_backup, restore_test::Drill},
+        nodes::shards::SLOT_MOVING_OPERATIONS,
         restores::{
             extract::Extract, missing_rows::AddMissingRows, open_backup::OpenBackup,
             undo_change::UndoChange, undo_drop::UndoDrop,
@@ -153,6 +154,9 @@ async fn update_cluster(app: &Arc<App>, id: &ClusterId) -> Result<()> {
     {
         return Ok(());
     }
+    if is_between_slot_moves(app, &cluster).await? {
+        return Ok(());
+    }
     let mut spool = wal_archiver::ensure_archiving(app, &cluster).await;
     if let Ok((chain, status)) = &spool
         && status.broken.is_some()
@@ -175,6 +179,17 @@ async fn update_cluster(app: &Arc<App>, id: &ClusterId) -> Result<()> {
         }
     }
     ensure_base_backup(app, &cluster, &config).await
+}
+
+/// Whether a change of shards has ended the chain. The next one begins when all slots have moved.
+async fn is_between_slot_moves(app: &App, cluster: &Cluster) -> Result<bool> {
+    if !cluster.is_sharded()
+        || app.wal_archive_state(&cluster.id).await?.is_some_and(|state| state.chain.is_some())
+    {
+        return Ok(false);
+    }
+    let holder = app.runner.lock_holder(cluster.id.as_str()).await?;
+    Ok(holder.is_some_and(|holder| SLOT_MOVING_OPERATIONS.contains(&holder.kind.as_str())))
 }
 
 /// Stores the WAL of a chain that ends before a change that cannot be replayed. Returns whether the

@@ -6,7 +6,7 @@ use crate::{
     Actor, App,
     ops::{
         backups::back_up::BackUp,
-        nodes::shards::{convert::ConvertToShards, promote, reshard::Reshard},
+        nodes::shards::{SLOT_MOVING_OPERATIONS, promote},
         submit,
     },
     plan,
@@ -30,8 +30,6 @@ use std::collections::HashMap;
 
 /// How long a replica must have been ready before it is promoted, in case its host fails again.
 const SPREAD_DELAY_SECONDS: f64 = 30.0;
-/// The operations that move slots. They promote no node.
-const SLOT_MOVING_OPERATIONS: [&str; 2] = [Reshard::KIND, ConvertToShards::KIND];
 
 /// Since when a promotion would spread the primaries of each cluster better.
 pub(crate) type ImbalancedSince = HashMap<ClusterId, Time>;

@@ -152,8 +152,10 @@ loops! {
     shards_cluster_restart: Sharded(clusters::Restart(MEMOS), ["ab"; 2]);
     shards_cluster_start: Sharded(clusters::Start(MEMOS, State::Stopped), ["ab"; 2]);
     shards_convert: shards::Set(MEMOS, 0, 2);
+    shards_convert_archived: shards::Archived(shards::Set(MEMO, 0, 2));
     shards_drill: Sharded(backups::Drill(MEMO), ["ab"; 2]);
     shards_grow: shards::Set(MEMOS, 1, 2);
+    shards_grow_archived: shards::Archived(shards::Set(MEMO, 1, 2));
     shards_node_add: Sharded(nodes::Add(MEMO), ["ab"; 2]);
     shards_node_remove: Sharded(nodes::Remove(MEMOS), ["ab"; 2]);
     shards_node_resync: Sharded(nodes::ResyncNode(MEMOS), ["ab"; 2]);

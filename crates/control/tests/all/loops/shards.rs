@@ -23,7 +23,8 @@ use mainstay_control::{
 use mainstay_model::{OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;
 use mainstay_world::{
-    Ack, ControlPlane, World, call, cluster, cluster_request, project, start, test_actor, topology,
+    Ack, ControlPlane, World, call, cluster, cluster_request, project, set_pitr, start, test_actor,
+    topology,
 };
 use std::sync::atomic::Ordering;
 
@@ -115,6 +116,37 @@ impl Scenario for Set {
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         check_shards(world, app, "shop", if succeeded { self.2 } else { self.1 } as usize, "abcdef")
             .await
+    }
+}
+
+/// The same change with point-in-time recovery, whose WAL chain must end before a slot moves.
+pub struct Archived(pub Set);
+
+#[async_trait(?Send)]
+impl Scenario for Archived {
+    fn kind(&self) -> &'static str {
+        self.0.kind()
+    }
+    async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        self.0.prepare(world, control).await?;
+        let on = dto::SetPointInTime { on: true, ..Default::default() };
+        let operation = set_pitr(&control.app, &cluster(&control.app, "shop").await?, &on).await?;
+        control.await_success(&operation).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        self.0.submit(app).await
+    }
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
+        self.0.kept_backup_kind()
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        let shop = cluster(app, "shop").await?;
+        let breaks = app.wal_archive_state(&shop.id).await?.unwrap_or_default().breaks;
+        if shop.pitr.is_none() || succeeded && !breaks.iter().any(|b| b.sentence.contains("shards"))
+        {
+            return check_failed(format!("PITR is {:?}, with the breaks {breaks:?}", shop.pitr));
+        }
+        self.0.check(world, app, succeeded).await
     }
 }
 

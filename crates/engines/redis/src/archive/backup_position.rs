@@ -92,6 +92,7 @@ impl BackupPosition {
 /// Finds the position of one backup.
 pub(crate) struct Locator {
     primary: Session,
+    mark_key: String,
     source: Access,
     password: Secret,
     /// A time before which the backup has every write.
@@ -149,15 +150,16 @@ impl Locator {
         }
         let password = node.plan.accounts.replication.clone();
         let earliest = spool::position(node, time);
-        Ok(Locator { primary, source: Access::admin(node), password, earliest })
+        let mark_key = mark::key(node, &mut primary).await?;
+        Ok(Locator { primary, mark_key, source: Access::admin(node), password, earliest })
     }
 
     /// Must be called soon after the `fork`, as the backlog is short.
     pub async fn locate(self, fork: WalPosition) -> Result<Location> {
-        let Locator { mut primary, source, password, earliest } = self;
+        let Locator { mut primary, mark_key, source, password, earliest } = self;
         let access = source.clone();
         let info = super::blocking(move || access.info_blocking()).await?;
-        let (mark, _) = mark::write(&mut primary).await?;
+        let (mark, _) = mark::write(&mut primary, &mark_key).await?;
         let missing =
             super::blocking(move || count_writes(&source.socket, &password, &fork, mark)).await?;
         let text = BackupPosition { mark, missing }.text();

@@ -29,10 +29,6 @@ impl WalArchiver for RedisFamily {
         spool: &Path,
         fresh: bool,
     ) -> Result<Option<WalReceiver>> {
-        if node.plan.shard.is_some() {
-            let message = "point-in-time recovery is not available for a cluster with shards";
-            return Err(Error::conflict(ErrorCode::NoPointInTime, message));
-        }
         if fresh {
             spool::begin(node, spool).await?;
         }

@@ -219,6 +219,33 @@ impl<'a, W: Write> EntryCopier<'a, W> {
         self.to.write_all(text.as_bytes())
     }
 
+    /// Inserts commands that copy each key of a deletion to its name with `prefix`.
+    pub fn insert_copies(&mut self, deletion: &Entry, prefix: &str) -> io::Result<()> {
+        self.flush()?;
+        let mut command = vec![0; (deletion.range.end - deletion.range.start) as usize];
+        self.from.read_exact_at(&mut command, deletion.range.start)?;
+        let mut words = Entries::new(&command[..]);
+        words.read_line()?;
+        for index in 0..=deletion.arguments {
+            words.read_line()?;
+            let length = words.length(b"$")? as usize;
+            let (key, rest) = words
+                .input
+                .split_at_checked(length)
+                .ok_or_else(|| invalid(deletion.range.start))?;
+            words.input = rest;
+            words.read_line()?;
+            if index > 0 {
+                write!(self.to, "*4\r\n$4\r\nCOPY\r\n${length}\r\n")?;
+                self.to.write_all(key)?;
+                write!(self.to, "\r\n${}\r\n{prefix}", prefix.len() + length)?;
+                self.to.write_all(key)?;
+                self.to.write_all(b"\r\n$7\r\nREPLACE\r\n")?;
+            }
+        }
+        Ok(())
+    }
+
     /// Writes the entries that were copied. It must be the last call.
     pub fn flush(&mut self) -> io::Result<()> {
         while !self.pending.is_empty() {

@@ -122,6 +122,8 @@ fn write_commands(
     let change = target.stop.as_ref().map(|stop| Commands::parse(&stop.transaction));
     let change = change.map(|commands| commands.ok_or_else(not_found)).transpose()?;
     let is_inclusive = target.stop.as_ref().is_some_and(|stop| stop.is_inclusive);
+    let deleted_prefix =
+        change.as_ref().filter(|_| is_inclusive).and_then(Commands::deleted_prefix);
     let is_timed = change.is_none() && !target.is_end;
     let in_backup = writes_in_backup(segments, backup)?;
     let mut skipped = Some(Writes::default());
@@ -157,10 +159,25 @@ fn write_commands(
         if !is_in_change && *address != change.first || *address > change.last {
             return Err(not_found());
         }
-        if !std::mem::replace(&mut is_in_change, true) {
+        let is_first = !std::mem::replace(&mut is_in_change, true);
+        // Clients write during a burst, so each key is kept as it is just before its deletion.
+        if let Some(prefix) = &deleted_prefix {
+            if change.includes(entry) {
+                copier.insert_copies(entry, prefix)?;
+            }
+            if entry.is_command() {
+                copier.copy(entry)?;
+            }
+            written += u64::from(entry.is_write());
+            let is_last = change.includes(entry) && *address == change.last;
+            if is_last && entry.is_in_transaction {
+                copier.insert(&encode(&["EXEC"]))?;
+            }
+            return Ok(if is_last { ControlFlow::Break(()) } else { ControlFlow::Continue(()) });
+        }
+        if is_first {
             copier.insert(&select(change.database))?;
         }
-        // Other writes during a burst of deletions are left out, as they are not part of it.
         if !change.includes(entry) {
             return Ok(ControlFlow::Continue(()));
         }
@@ -222,7 +239,8 @@ mod tests {
         let mut keys = vec![];
         while let Some(entry) = entries.read()? {
             if entry.is_write() && entry.key().len() == 1 {
-                keys.push(format!("{}{}", char::from(entry.key()[0]), entry.database));
+                let copy = if entry.is("COPY") { "+" } else { "" };
+                keys.push(format!("{copy}{}{}", char::from(entry.key()[0]), entry.database));
             }
         }
         entries.require_complete()?;
@@ -244,9 +262,11 @@ mod tests {
     }
 
     #[test]
-    fn the_two_stops_of_a_change_differ_only_in_its_commands() {
+    fn a_burst_is_replayed_with_a_copy_before_each_of_its_deletions() {
         assert_eq!(replay("PING", 0, Some(("del:1:20:1:20:5", false))).unwrap(), "d1");
-        assert_eq!(replay("PING", 0, Some(("del:1:20:1:20:5", true))).unwrap(), "d1 f1 i1");
+        let whole = replay("PING", 0, Some(("del:1:20:1:20:5", true))).unwrap();
+        assert_eq!(whole, "d1 e1 +f1 f1 g1 h1 +i1 i1");
+        assert_eq!(replay("PING", 0, Some(("del:1:20:1:20:2", true))).unwrap(), "d1 e1 +f1 f1");
     }
 
     #[test]

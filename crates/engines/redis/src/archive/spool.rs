@@ -13,8 +13,10 @@ use super::{
     watcher::{self, Watcher},
 };
 use crate::{
+    cluster::{self, table::Table},
     connect::{Session, admin_session},
     info::Info,
+    role,
 };
 use mainstay_drivers::{Result, engine::Node, files, wal_archive::SpoolEnd};
 use mainstay_model::{
@@ -33,6 +35,8 @@ use std::{
 };
 
 const STATE_FILE: &str = "state.json";
+/// The file with the config epoch in which a shard's primary has filled the spool.
+const EPOCH_FILE: &str = "epoch";
 /// A mark waits while writes are paused. The next round tries again.
 const MARK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Archiving waits for a clock that is behind the last mark by at most this many microseconds.
@@ -96,12 +100,12 @@ impl State {
     }
 }
 
-/// All nodes of a cluster have the same marks, so the cluster is their history.
+/// Any node of a cluster may continue its marks, so the cluster is their history.
 pub(super) fn position(node: &Node, micros: u64) -> WalPosition {
     WalPosition::from_bytes(node.plan.cluster.as_str(), micros.to_string(), micros)
 }
 
-async fn primary_session(node: &Node) -> Result<(Session, Info)> {
+async fn primary_session(node: &Node, spool: &Path) -> Result<(Session, Info)> {
     let mut session = admin_session(node).await?;
     let info = session.info().await?;
     if info.role() != Some(NodeRole::Primary) {
@@ -113,12 +117,42 @@ async fn primary_session(node: &Node) -> Result<(Session, Info)> {
         let message = format!("{} is still loading its data", node.plan.name);
         return Err(Error::unavailable(ErrorCode::EngineStarting, message));
     }
+    if cluster::is_member(node) {
+        let epoch = Table::read(&mut session).await?.myself().epoch;
+        release_files_after_election(node, &info, spool, epoch).await?;
+    }
     Ok((session, info))
+}
+
+/// A shard elects its primary without Mainstay, so the node may still have [`retained`] files from
+/// before a full synchronization. Every election gives it a new epoch.
+async fn release_files_after_election(
+    node: &Node,
+    info: &Info,
+    spool: &Path,
+    epoch: u64,
+) -> Result<()> {
+    let file = spool.join(EPOCH_FILE);
+    let epoch = epoch.to_string();
+    if files::read_to_string(&file).is_ok_and(|stored| stored == epoch) {
+        return Ok(());
+    }
+    if role::is_writing_first_aof(node, info) {
+        let message = format!("{} is still writing its append-only file", node.plan.name);
+        return Err(Error::unavailable(ErrorCode::EngineStarting, message));
+    }
+    let data = node.paths.data.clone();
+    blocking(move || {
+        watcher::stop(&data);
+        retained::restart(&data, true)?;
+        Ok(files::write(file, epoch)?)
+    })
+    .await
 }
 
 /// Begins a chain with a segment that has no commands.
 pub(super) async fn begin(node: &Node, spool: &Path) -> Result<()> {
-    let (mut session, _) = primary_session(node).await?;
+    let (mut session, _) = primary_session(node, spool).await?;
     // A server that an earlier version of Mainstay has started lacks this setting.
     let enable = cmd("CONFIG").arg("SET").arg("aof-timestamp-enabled").arg("yes").to_owned();
     session.query::<()>("turning on the times in its append-only file", &enable).await?;
@@ -129,7 +163,8 @@ pub(super) async fn begin(node: &Node, spool: &Path) -> Result<()> {
         Ok(watcher::ensure(&data)?)
     })
     .await?;
-    let (mark, info) = mark::write(&mut session).await?;
+    let key = mark::key(node, &mut session).await?;
+    let (mark, info) = mark::write(&mut session, &key).await?;
     let spool = spool.to_owned();
     blocking(move || {
         NewSegment::create(&spool, &Summary::new(&info, 0))?
@@ -141,7 +176,7 @@ pub(super) async fn begin(node: &Node, spool: &Path) -> Result<()> {
 
 /// Makes an empty spool continue after this mark. Returns the reason if the node lacks it.
 pub(super) async fn resume(node: &Node, spool: &Path, mark: u64) -> Result<Option<String>> {
-    primary_session(node).await?;
+    primary_session(node, spool).await?;
     let data = node.paths.data.clone();
     let spool = spool.to_owned();
     blocking(move || match copy::find_mark(&data, mark, Place::default())? {
@@ -170,7 +205,7 @@ struct Round {
 
 /// Copies the primary's new commands to the spool.
 pub(super) async fn advance(node: &Node, spool: &Path) -> Result<SpoolEnd> {
-    let (mut session, info) = primary_session(node).await?;
+    let (mut session, info) = primary_session(node, spool).await?;
     let data = node.paths.data.clone();
     let spool = spool.to_owned();
     let (mut round, mut outcome) = blocking(move || {
@@ -180,8 +215,9 @@ pub(super) async fn advance(node: &Node, spool: &Path) -> Result<SpoolEnd> {
     })
     .await?;
     if outcome.is_none() {
+        let key = mark::key(node, &mut session).await?;
         session.set_timeout(MARK_TIMEOUT);
-        match mark::write(&mut session).await {
+        match mark::write(&mut session, &key).await {
             Ok((mark, info)) => {
                 (round, outcome) = blocking(move || {
                     let outcome = round.copy_up_to(mark, &info)?;

@@ -1,15 +1,14 @@
 //! Implements `ChangeLog` for Redis and Valkey.
 
 use super::{
+    primaries::Primaries,
     publish::{self, StagedUndo},
     read::Reader,
-    save::{self, REPLY_TIMEOUT},
-    stage,
+    save, stage,
 };
 use crate::{
     RedisFamily,
-    archive::{blocking, stop::is_own_key},
-    connect::admin_session_with_timeout,
+    archive::{blocking, stop::OWN_PREFIX},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -19,7 +18,6 @@ use mainstay_drivers::{
     extract::OpenTransaction,
     progress::Progress,
 };
-use mainstay_engine_support::undo::cannot_undo;
 use mainstay_model::{
     Error,
     change::{Change, UndoCounts},
@@ -50,11 +48,8 @@ impl ChangeLog for RedisFamily {
         .await
     }
 
-    async fn check_undo(&self, target: &Node, spec: &UndoSpec) -> Result<()> {
-        if target.plan.shard.is_some() {
-            return Err(cannot_undo("the cluster has shards now"));
-        }
-        let is_invalid = |prefix: &String| prefix.is_empty() || is_own_key(prefix.as_bytes());
+    async fn check_undo(&self, _target: &Node, spec: &UndoSpec) -> Result<()> {
+        let is_invalid = |prefix: &String| prefix.is_empty() || prefix.starts_with(OWN_PREFIX);
         if spec.old_prefix.as_ref().is_some_and(is_invalid) {
             let message = "the prefix must not be empty, and must not begin with mainstay_";
             return Err(Error::invalid("old_prefix", message));
@@ -70,9 +65,7 @@ impl ChangeLog for RedisFamily {
         dir: &Path,
         progress: &Progress,
     ) -> Result<()> {
-        let database =
-            change.effects.first().and_then(|effect| effect.database.as_ref()?.parse().ok());
-        save::save((before, after), database, dir, progress).await
+        save::save((before, after), change, dir, progress).await
     }
 
     async fn count_undo(
@@ -83,8 +76,8 @@ impl ChangeLog for RedisFamily {
         progress: &Progress,
     ) -> Result<UndoCounts> {
         self.check_undo(target, spec).await?;
-        let mut session = admin_session_with_timeout(target, REPLY_TIMEOUT).await?;
-        stage::count_keys(&mut session, spec, dir, progress).await
+        let mut primaries = Primaries::connect(target).await?;
+        stage::count_keys(&mut primaries, spec, dir, progress).await
     }
 
     async fn undo(
@@ -95,16 +88,16 @@ impl ChangeLog for RedisFamily {
         progress: &Progress,
     ) -> Result<(UndoCounts, Box<dyn OpenTransaction>)> {
         self.check_undo(target, spec).await?;
-        let mut session = admin_session_with_timeout(target, REPLY_TIMEOUT).await?;
-        let counts = match publish::committed_counts(&mut session, spec).await? {
+        let mut primaries = Primaries::connect(target).await?;
+        let counts = match publish::committed_counts(&mut primaries, spec).await? {
             Some(counts) => counts,
             None => {
-                publish::delete_staged(&mut session, spec).await?;
-                stage::stage_keys(&mut session, spec, dir, progress).await?
+                publish::delete_staged(&mut primaries, spec).await?;
+                stage::stage_keys(&mut primaries, spec, dir, progress).await?
             }
         };
         let staged =
-            StagedUndo { session, spec: spec.clone(), counts: counts.clone(), dir: dir.into() };
+            StagedUndo { primaries, spec: spec.clone(), counts: counts.clone(), dir: dir.into() };
         Ok((counts, Box::new(staged)))
     }
 

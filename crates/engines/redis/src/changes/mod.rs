@@ -2,6 +2,7 @@
 
 mod bursts;
 mod driver;
+mod primaries;
 mod publish;
 mod read;
 mod save;

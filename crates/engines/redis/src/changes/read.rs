@@ -235,7 +235,8 @@ mod tests {
 
     #[test]
     fn expiry_and_own_keys_are_no_changes() {
-        let own = [("UNLINK mainstay_x:1 mainstay_x:2", 500)];
+        let own = format!("UNLINK mainstay_{0}:1 mainstay_{0}:2", mainstay_model::NodeId::new());
+        let own = [(own.as_str(), 500)];
         let changes =
             describe(&[(5000, &[("UNLINK a", 5000)]), (0, &own), (30, &[("DEL a", 230)])]);
         assert_eq!(changes, ["deleted 200 keys of database 0"]);

@@ -2,12 +2,11 @@
 //! names. A key that exists now always stays as it is.
 
 use super::{
-    publish::{select, staged_name},
-    save::{check_cancelled, for_each_key},
+    primaries::Primaries,
+    save::check_cancelled,
     saved_keys::{self, BATCH_BYTES, KeyReader, SavedKey, database_name},
 };
 use crate::{
-    connect::Session,
     info::Info,
     values::{now_millis, shown_key},
 };
@@ -17,10 +16,10 @@ use mainstay_drivers::{
     changes::{KEPT_FILE, UndoSpec},
     progress::Progress,
 };
-use mainstay_engine_support::undo::{RowList, literal};
+use mainstay_engine_support::undo::{RowList, cannot_undo, literal};
 use mainstay_model::{
     Error, ErrorCode,
-    change::{EffectKind, UndoCounts, UndoneRows, count},
+    change::{UndoCounts, UndoneRows, count},
 };
 use redis::{cmd, pipe};
 use std::{
@@ -83,11 +82,12 @@ impl Need {
 
 /// One pass over the saved keys.
 struct Pass<'a> {
-    session: &'a mut Session,
+    primaries: &'a mut Primaries,
     spec: &'a UndoSpec,
     is_writing: bool,
     kept: RowList,
-    need: Need,
+    /// What each of the primaries needs.
+    needs: Vec<Need>,
     expired: u64,
     /// The lower of the [`SIZE_LIMITS`], with its name.
     size_limit: (u64, String),
@@ -95,29 +95,31 @@ struct Pass<'a> {
 
 /// Counts what an undo would do, and writes the list of kept keys. Fails if it cannot be done.
 pub(super) async fn count_keys(
-    session: &mut Session,
+    primaries: &mut Primaries,
     spec: &UndoSpec,
     dir: &Path,
     progress: &Progress,
 ) -> Result<UndoCounts> {
     progress.start_phase("comparing the keys");
-    let (counts, need) = run_pass(session, spec, dir, progress, false).await?;
-    need.require_room(&session.info().await?).map(|()| counts)
+    let (counts, needs) = run_pass(primaries, spec, dir, progress, false).await?;
+    for (session, need) in primaries.sessions.iter_mut().zip(needs) {
+        need.require_room(&session.info().await?)?;
+    }
+    Ok(counts)
 }
 
 /// Like [`count_keys`], and then stages the keys.
 pub(super) async fn stage_keys(
-    session: &mut Session,
+    primaries: &mut Primaries,
     spec: &UndoSpec,
     dir: &Path,
     progress: &Progress,
 ) -> Result<UndoCounts> {
-    count_keys(session, spec, dir, progress).await?;
+    count_keys(primaries, spec, dir, progress).await?;
     progress.start_phase("copying the keys");
-    let evicted = |info: Info| info.number::<u64>("evicted_keys");
-    let evicted_before = evicted(session.info().await?);
-    let (counts, _) = run_pass(session, spec, dir, progress, true).await?;
-    if evicted(session.info().await?) != evicted_before {
+    let evicted_before = evicted_keys(primaries).await?;
+    let (counts, _) = run_pass(primaries, spec, dir, progress, true).await?;
+    if evicted_keys(primaries).await? != evicted_before {
         let message =
             "the server has evicted keys during the undo; raise the cluster's setting maxmemory";
         return Err(Error::conflict(ErrorCode::NoRoom, message));
@@ -125,23 +127,37 @@ pub(super) async fn stage_keys(
     Ok(counts)
 }
 
+async fn evicted_keys(primaries: &mut Primaries) -> Result<u64> {
+    let mut total = 0;
+    for session in &mut primaries.sessions {
+        total += session.info().await?.number::<u64>("evicted_keys").unwrap_or(0);
+    }
+    Ok(total)
+}
+
 async fn run_pass(
-    session: &mut Session,
+    primaries: &mut Primaries,
     spec: &UndoSpec,
     dir: &Path,
     progress: &Progress,
     is_writing: bool,
-) -> Result<(UndoCounts, Need)> {
+) -> Result<(UndoCounts, Vec<Need>)> {
+    let session = &mut primaries.sessions[0];
     let limits: BTreeMap<String, u64> =
         session.query("reading its limits", cmd("CONFIG").arg("GET").arg(&SIZE_LIMITS)).await?;
     let size_limit = limits.into_iter().map(|(name, bytes)| (bytes, name)).min();
     let size_limit = size_limit.unwrap_or((u64::MAX, String::new()));
     let kept = RowList::create(&dir.join(KEPT_FILE))?;
-    let mut pass =
-        Pass { session, spec, is_writing, kept, need: Need::default(), expired: 0, size_limit };
+    let needs = primaries.sessions.iter().map(|_| Need::default()).collect();
+    let mut pass = Pass { primaries, spec, is_writing, kept, needs, expired: 0, size_limit };
     let mut counts = UndoCounts::default();
     for database in saved_keys::databases(dir)? {
-        select(pass.session, database).await?;
+        if database != 0 && pass.primaries.is_sharded() {
+            return Err(cannot_undo(format!(
+                "it deleted keys of database {database}, and shards have only database 0"
+            )));
+        }
+        pass.primaries.select(database).await?;
         let prefixed = prefixed_keys(spec, dir, database).await?;
         let mut rows = UndoneRows { name: database_name(database), ..UndoneRows::default() };
         let mut file = KeyReader::open(dir, database)?;
@@ -156,18 +172,13 @@ async fn run_pass(
     if pass.expired > 0 {
         counts.notes.push(format!("{} expired since the change", count(pass.expired, "key")));
     }
-    if spec.change.effects.iter().any(|effect| effect.kind == EffectKind::Deleted) {
-        let note = "keys come back as they were before the first deletion; writes to them during \
-                    the burst do not";
-        counts.notes.push(note.into());
-    }
     let kept = counts.tables.iter().map(|rows| rows.kept).sum();
     if let Some(prefix) = spec.old_prefix.as_ref().filter(|_| kept > 0) {
         let kept = count(kept, "kept key");
         let note = format!("the old values of {kept} count as restored, with the prefix {prefix}");
         counts.notes.push(note);
     }
-    pass.kept.close().map(|()| (counts, pass.need))
+    pass.kept.close().map(|()| (counts, pass.needs))
 }
 
 /// Returns checksums of the saved keys that begin with the prefix for old values.
@@ -196,7 +207,7 @@ impl Pass<'_> {
         self.expired += (all - batch.len()) as u64;
         // Each key to write, and whether it is missing.
         let mut writes = vec![];
-        for (saved, verdict) in batch.iter().zip(judge(self.session, &batch).await?) {
+        for (saved, verdict) in batch.iter().zip(judge(self.primaries, &batch).await?) {
             match verdict {
                 Verdict::Missing => {
                     writes.push((saved, true));
@@ -211,8 +222,18 @@ impl Pass<'_> {
         }
         rows.restored += writes.len() as u64;
         self.require_writable(&writes, prefixed).await?;
-        self.need.add(&writes);
-        if self.is_writing && !writes.is_empty() { self.write(&writes).await } else { Ok(()) }
+        let mut by_owner = vec![vec![]; self.needs.len()];
+        for (saved, is_missing) in writes {
+            let name = self.primaries.staged_name(self.spec, &saved.key, is_missing);
+            by_owner[self.primaries.owner(&name)].push((saved, is_missing));
+        }
+        for (owner, writes) in by_owner.iter().enumerate() {
+            self.needs[owner].add(writes);
+            if self.is_writing && !writes.is_empty() {
+                self.write(owner, writes).await?;
+            }
+        }
+        Ok(())
     }
 
     fn list_kept(&mut self, database: u32, saved: &SavedKey, kind_now: &str) -> Result<()> {
@@ -247,7 +268,7 @@ impl Pass<'_> {
         let kept = writes.iter().filter(|(_, is_missing)| !is_missing);
         let names = Vec::from_iter(kept.map(|(saved, _)| [prefix, &saved.key].concat()));
         let exist: Vec<bool> =
-            for_each_key(self.session, &names, |key| cmd("EXISTS").arg(key).to_owned()).await?;
+            self.primaries.for_each_key(&names, |key| cmd("EXISTS").arg(key).to_owned()).await?;
         let mut names = names.iter().zip(exist);
         let taken = names.find(|(name, exists)| *exists || prefixed.contains(&crc64(0, name)));
         let Some((name, _)) = taken else { return Ok(()) };
@@ -255,27 +276,31 @@ impl Pass<'_> {
         Err(Error::conflict(ErrorCode::KeyExists, message).with_field("old_prefix"))
     }
 
-    async fn write(&mut self, writes: &[(&SavedKey, bool)]) -> Result<()> {
+    async fn write(&mut self, owner: usize, writes: &[(&SavedKey, bool)]) -> Result<()> {
         // Clients may have used up the memory since the keys were counted.
         let mut need = Need::default();
         need.add(writes);
-        need.require_room(&self.session.info().await?)?;
+        need.require_room(&self.primaries.sessions[owner].info().await?)?;
         let mut pipeline = pipe();
         for (saved, is_missing) in writes {
-            pipeline.cmd("RESTORE").arg(staged_name(self.spec, &saved.key, *is_missing));
+            pipeline.cmd("RESTORE").arg(self.primaries.staged_name(
+                self.spec,
+                &saved.key,
+                *is_missing,
+            ));
             // For `RESTORE`, 0 means no expiry.
             pipeline.arg(saved.expires.unwrap_or(0)).arg(&saved.dump).arg("REPLACE").arg("ABSTTL");
         }
-        self.session.query_pipeline("copying the keys", &pipeline).await
+        self.primaries.sessions[owner].query_pipeline("copying the keys", &pipeline).await
     }
 }
 
 /// Compares each key with the live one. Equal values may be serialized differently, and large ones
 /// are not read, as that would block the server. Such keys count as kept.
-async fn judge(session: &mut Session, batch: &[SavedKey]) -> Result<Vec<Verdict>> {
-    let keys = batch.iter().map(|saved| &saved.key);
+async fn judge(primaries: &mut Primaries, batch: &[SavedKey]) -> Result<Vec<Verdict>> {
+    let keys = Vec::from_iter(batch.iter().map(|saved| saved.key.clone()));
     let kinds: Vec<String> =
-        for_each_key(session, keys, |key| cmd("TYPE").arg(key).to_owned()).await?;
+        primaries.for_each_key(&keys, |key| cmd("TYPE").arg(key).to_owned()).await?;
     let verdict =
         |kind: String| if kind == "none" { Verdict::Missing } else { Verdict::Kept(kind) };
     let mut verdicts = Vec::from_iter(kinds.into_iter().map(verdict));
@@ -283,16 +308,16 @@ async fn judge(session: &mut Session, batch: &[SavedKey]) -> Result<Vec<Verdict>
     alike.retain(|(saved, verdict)| matches!(verdict, Verdict::Kept(kind) if *kind == saved.kind));
     let keys = Vec::from_iter(alike.iter().map(|(saved, _)| saved.key.clone()));
     let usage = |key: &[u8]| cmd("MEMORY").arg("USAGE").arg(key).to_owned();
-    let mut sizes = for_each_key::<Option<u64>>(session, &keys, usage).await?.into_iter();
+    let mut sizes = primaries.for_each_key::<Option<u64>>(&keys, usage).await?.into_iter();
     alike.retain(|(saved, _)| {
         let most = (2 * saved.memory + STAGING_BYTES).min(BATCH_BYTES);
         sizes.next().flatten().is_some_and(|size| size <= most)
     });
     let keys = Vec::from_iter(alike.iter().map(|(saved, _)| saved.key.clone()));
     let times: Vec<i64> =
-        for_each_key(session, &keys, |key| cmd("PEXPIRETIME").arg(key).to_owned()).await?;
+        primaries.for_each_key(&keys, |key| cmd("PEXPIRETIME").arg(key).to_owned()).await?;
     let dumps: Vec<Option<Vec<u8>>> =
-        for_each_key(session, &keys, |key| cmd("DUMP").arg(key).to_owned()).await?;
+        primaries.for_each_key(&keys, |key| cmd("DUMP").arg(key).to_owned()).await?;
     for (((saved, verdict), expires), dump) in alike.into_iter().zip(times).zip(dumps) {
         if saved.expires.unwrap_or(-1) == expires && dump.as_ref() == Some(&saved.dump) {
             *verdict = Verdict::Unchanged;

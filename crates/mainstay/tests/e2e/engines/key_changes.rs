@@ -1,7 +1,7 @@
 //! Each seed has a database with random writers, and makes one random mistake in it. The list of
 //! changes, the restore before a change and the undo are compared with a model.
 
-mod keys;
+pub mod keys;
 
 use super::key_pitr::{changes, create_cache, start};
 use crate::support::{Mainstay, clients::run_when_unlocked};
@@ -284,4 +284,41 @@ fn an_undo_overwrites_and_evicts_nothing() {
     assert_eq!(result["kept_rows"][0]["key"], "jobs", "{result}");
     let after = ["lpop jobs", "lpop old:jobs", "exists brief first1 first1000 second1"].map(run);
     assert_eq!(after, ["new", "old", "3"]);
+}
+
+/// The application goes on writing between the deletions.
+#[test]
+fn each_key_of_a_burst_comes_back_as_it_was_before_its_own_deletion() {
+    let m = start();
+    create_cache(&m, "cache", &[]);
+    let mut client = connect(&m.credentials("cache"), 2);
+    let names = |kind: &str| Vec::from_iter((0..100).map(|n| format!("{kind}{n}")));
+    let long = format!("{}\r\n", "long".repeat(40));
+    let [early, changed, created] = ["mainstay_jobs:", "changed", &long].map(names);
+    let mut commands = redis::pipe();
+    for key in early.iter().chain(&changed) {
+        commands.cmd("RPUSH").arg(key).arg("old");
+    }
+    commands.cmd("DEL").arg(&early);
+    for key in changed.iter().chain(&created) {
+        commands.cmd("RPUSH").arg(key).arg("new");
+    }
+    commands.cmd("PEXPIREAT").arg(&created[0]).arg(4_000_000_000_000u64);
+    commands.cmd("DEL").arg(&changed).arg("absent");
+    commands.cmd("MULTI").cmd("DEL").arg(&created).cmd("SET").arg("later").arg(1).cmd("EXEC");
+    commands.exec(&mut client).unwrap();
+    let listed = changes(&m, "cache", 1);
+    let id = listed[0]["id"].as_str().unwrap();
+    assert_eq!(listed[0]["effects"][0]["rows"], 301);
+    let result = m.cli(&["change", "undo", id, "--yes"]);
+    assert_eq!(result["tables"][0]["restored"], 300, "{result}");
+    for (keys, expected) in [(early, "old"), (changed, "old new"), (created.clone(), "new")] {
+        for key in keys {
+            let list: Vec<String> =
+                cmd("LRANGE").arg(&key).arg(0).arg(-1).query(&mut client).unwrap();
+            assert_eq!(list.join(" "), expected, "{key}");
+        }
+    }
+    assert_eq!(cmd("PEXPIRETIME").arg(&created[0]).query(&mut client), Ok(4_000_000_000_000u64));
+    assert_eq!(cmd("DBSIZE").query(&mut client), Ok(301));
 }

@@ -157,38 +157,3 @@ fn a_crash_of_the_server_is_no_gap_and_lost_files_are_one() {
     assert!(refused.code != 0 && refused.err.contains("gap"), "{refused:?}");
     [first, second, push(&m)].iter().for_each(|moment| assert_restores(&m, moment));
 }
-
-#[test]
-fn a_cluster_with_shards_claims_no_window() {
-    let m = start().with_default_protection();
-    let engine = m.redis_engine();
-    let assert_off = |cluster: &str| {
-        assert_eq!(window(&m, cluster)["on"], false, "{cluster}");
-        let refused = m.try_cli(&["cluster", "pitr", "on", cluster]);
-        assert!(refused.code == 4 && refused.err.contains("with shards"), "{refused:?}");
-    };
-    let create =
-        ["cluster", "create", "wide", "--engine", engine, "--shards", "2", "--replicas", "0"];
-    let refused = m.try_cli(&[&create[..], &["--pitr"]].concat());
-    assert!(refused.code == 4 && refused.err.contains("with shards"), "{refused:?}");
-    m.cli(&create);
-    assert_off("wide");
-
-    m.cli(&["cluster", "create", "cache", "--engine", engine]);
-    let (moment, length) = push(&m);
-    push(&m);
-    wait_until_restorable(&m, "cache", moment);
-    let restore = ["restore", "run", "--until", &format_micros(moment), "--from-cluster", "cache"];
-    m.cli(&[&restore[..], &["--new", "split", "--shards", "2"]].concat());
-    assert_eq!(m.redis("split", &["-c", "llen", "list"]), length);
-    assert_off("split");
-
-    let convert = ["cluster", "shards", "cache", "--set", "2"];
-    let warnings = m.cli(&[&convert[..], &["--dry-run"]].concat())["warnings"].to_string();
-    assert!(warnings.contains("point-in-time recovery is turned off"), "{warnings}");
-    run_when_unlocked(&m, &[&convert[..], &["--yes"]].concat());
-    assert_off("cache");
-    let now = jiff::Timestamp::now().to_string();
-    let refused = m.try_cli(&["restore", "plan", "--until", &now, "--to", "cache"]);
-    assert_ne!(refused.code, 0, "{refused:?}");
-}

@@ -3,6 +3,7 @@
 mod other_setups;
 mod rehearsals;
 mod second_failures;
+mod shards;
 mod under_writers;
 mod walk;
 

@@ -129,8 +129,7 @@ pub fn backups_only_local(facts: &ClusterFacts) -> Option<Gap> {
 
 pub fn no_pitr(facts: &ClusterFacts) -> Option<Gap> {
     let cluster = facts.cluster;
-    let can_have_pitr =
-        facts.engine_has_pitr && !cluster.is_multi_primary() && !cluster.is_sharded();
+    let can_have_pitr = facts.engine_has_pitr && !cluster.is_multi_primary();
     if cluster.pitr.is_some() || !can_have_pitr || !needs_backups(facts) || !is_running(facts) {
         return None;
     }

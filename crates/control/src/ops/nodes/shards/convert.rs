@@ -8,6 +8,7 @@ use crate::{
     App,
     app::call_agent,
     ops::{
+        backups::last_wal,
         clusters::{addresses, configure},
         features,
         nodes::{cold_start, node_steps, shard_steps, shards::reshard},
@@ -18,6 +19,7 @@ use crate::{
         submit::child,
     },
     services::{
+        backups::wal_catalogue,
         clusters::{
             preconditions,
             routes::{self, RoutingMode},
@@ -33,7 +35,6 @@ use mainstay_model::{
     node::Node,
     output,
     shard::{HashSlots, Shard},
-    wal::PitrConfig,
 };
 use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{CheckConversion, EnsureAccounts, PrepareConversion, StopNode};
@@ -60,8 +61,6 @@ pub struct UnshardedState {
     mode: ClusterMode,
     read_only: Option<SocketAddress>,
     nodes: Vec<Node>,
-    #[serde(default)]
-    pitr: Option<PitrConfig>,
 }
 
 const FORWARD: &str = "past the point of no return; restore the backup to a new cluster to go back";
@@ -112,7 +111,7 @@ impl Operation for ConvertToShards {
             }
             Effect::Stop => {
                 state.coverages.record(cx, &topology).await?;
-                node_steps::stop_nodes(cx, topology.replicas_first()).await
+                last_wal::archive_and_stop(cx, &topology).await
             }
             Effect::Start => {
                 addresses::node_endpoints(&cx.app, &id).await?;
@@ -172,8 +171,14 @@ impl Operation for ConvertToShards {
                     mode: std::mem::replace(&mut cluster.mode, ClusterMode::Sharded),
                     read_only: cluster.read_only.take(),
                     nodes,
-                    pitr: cluster.pitr.take(),
                 });
+                wal_catalogue::end_chain(
+                    tx,
+                    &id,
+                    cx.app.now(),
+                    "the cluster was converted to shards",
+                )
+                .await?;
                 store::clusters::update(tx, &cluster).await
             }
             Db::Finish => {
@@ -210,7 +215,7 @@ impl Operation for ConvertToShards {
     ) -> Result<()> {
         // The undo of `mark` only clears the phase. That of `record` restores the nodes and the
         // mode.
-        let UnshardedState { mode, read_only, nodes, pitr } = match (step, state.before.clone()) {
+        let UnshardedState { mode, read_only, nodes } = match (step, state.before.clone()) {
             (UndoDb::Record, Some(before)) => before,
             (UndoDb::Record, None) | (UndoDb::Mark, _) => {
                 return node_steps::set_phase(tx, &state.reshard.cluster, None).await;
@@ -222,7 +227,6 @@ impl Operation for ConvertToShards {
         let mut cluster = store::clusters::get(tx, &state.reshard.cluster).await?;
         cluster.mode = mode;
         cluster.read_only = read_only;
-        cluster.pitr = pitr;
         (cluster.setup.shards, cluster.setup.node_endpoints, cluster.setup.converted_at) =
             Default::default();
         store::clusters::update(tx, &cluster).await

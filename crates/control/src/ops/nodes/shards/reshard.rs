@@ -8,7 +8,7 @@ use crate::{
     App,
     app::call_agent,
     ops::{
-        backups::child_backup,
+        backups::{child_backup, last_wal},
         clusters::addresses::{self, AddressAssignment},
         nodes::{node_steps, shard_steps},
     },
@@ -317,6 +317,7 @@ async fn perform(
     let plan = topology.plan(topology.shard_primary(from)?)?;
     let target = topology.peer(topology.shard_primary(to)?)?;
     let verb = MoveSlots { plan, target, slots };
+    Box::pin(last_wal::end_before_move(&cx.app, topology)).await?;
     // Each report is about other keys, so the loop ends.
     loop {
         match call_agent(cx, verb.clone()).await {
