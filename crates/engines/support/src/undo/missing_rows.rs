@@ -27,6 +27,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
+const UNCHECKED: &str =
+    "constraints and conversions are checked when the rows are added, and may still refuse them";
+
 /// The instance with the backup. Tables and foreign keys have the indexes of the [`LiveTables`].
 #[async_trait]
 pub trait Backup: Send {
@@ -156,6 +159,7 @@ impl Restore<'_> {
                 let tables = found.tables.iter().map(announce).collect();
                 let mut counts = UndoCounts { tables, notes: vec![] };
                 live.finish(&mut counts).await?;
+                counts.notes.extend((!found.is_empty()).then(|| UNCHECKED.into()));
                 counts
             }
         };

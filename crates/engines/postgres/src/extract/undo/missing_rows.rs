@@ -12,7 +12,7 @@ use super::{
     errors::ACTION,
     foreign_keys::{Reference, parents_query},
     live::Live,
-    save::open_reader,
+    save::{open_reader, reader_settings},
     sequences::{SavedSequences, positions},
     statements::{rows_by_number, values},
     writer::Rights,
@@ -146,10 +146,12 @@ async fn restore(
     let database = database(target, spec);
     let (cluster, definitions) = read_named_tables(target, spec).await?;
     let admin = admin_session(source, database).await?;
+    let reader = open_reader(source, database).await?;
+    reader.batch_execute(&reader_settings(&definitions)).await.map_err(sql(READING))?;
     let mut backup = BackupTables {
         originals: list_tables(&admin).await?,
         admin,
-        reader: open_reader(source, database, &definitions).await?,
+        reader,
         queries: vec![],
         parents: vec![],
         sequences: SavedSequences::new(),

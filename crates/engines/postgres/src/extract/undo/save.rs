@@ -78,8 +78,8 @@ pub(crate) async fn save(
             progress.start_phase(&format!("reading the rows of {}", sanitize(&table.name)));
             let values = Vec::from_iter(table.columns.iter().map(|name| printed(&ident(name))));
             let mut files = saver.begin_table()?;
-            let mut old_leaves = before.leaves(old).await?;
-            for (oid, leaf) in after.leaves(new).await? {
+            let (mut old_leaves, leaves) = tokio::try_join!(before.leaves(old), after.leaves(new))?;
+            for (oid, leaf) in leaves {
                 let old_leaf = old_leaves.remove(&oid);
                 let old_leaf = old_leaf.ok_or_else(|| old.refusal("got a partition as well"))?;
                 let sides = [(&before, &old_leaf), (&after, &leaf)];
@@ -137,31 +137,29 @@ fn differences(mut first: Vec<Place>, mut second: Vec<Place>) -> [Vec<Place>; 2]
     [only_first, only_second]
 }
 
-/// Opens a session that prints the rows of these tables in a restored instance. The functions of
+pub(super) async fn open_reader(node: &Node, database: &str) -> Result<Session> {
+    Ok(Reader::open(node, &Name::new(database.as_bytes())).await?.session)
+}
+
+/// Returns the statements with which a reader prints the rows of these tables. The functions of
 /// their indexes often name objects without their schemas.
-pub(super) async fn open_reader(
-    node: &Node,
-    database: &str,
-    tables: &[Definition],
-) -> Result<Session> {
-    let reader = Reader::open(node, &Name::new(database.as_bytes())).await?.session;
+pub(super) fn reader_settings(tables: &[Definition]) -> String {
     let schemas = BTreeSet::from_iter(tables.iter().map(|table| table.table.quoted.0.as_str()));
     let path = Vec::from_iter(["pg_catalog", "public"].into_iter().chain(schemas)).join(", ");
-    let settings = format!(
+    format!(
         "{SETTINGS} SET search_path = {path}; {LOCK_TIMEOUT}; SET jit = off;
          SET max_parallel_workers_per_gather = 0"
-    );
-    reader.batch_execute(&settings).await.map_err(sql(ACTION))?;
-    Ok(reader)
+    )
 }
 
 impl Instance {
     async fn open(node: &Node, database: &str, names: &[&str]) -> Result<Instance> {
-        const BY_PLACES: &str = "SET enable_seqscan = off; SET enable_tidscan = on";
         let admin = admin_session(node, database).await?;
-        let tables = read_all(&admin, names, Purpose::Undo).await?;
-        let reader = open_reader(node, database, &tables).await?;
-        reader.batch_execute(BY_PLACES).await.map_err(sql(ACTION))?;
+        let (tables, reader) =
+            tokio::try_join!(read_all(&admin, names, Purpose::Undo), open_reader(node, database))?;
+        let settings =
+            reader_settings(&tables) + "; SET enable_seqscan = off; SET enable_tidscan = on";
+        reader.batch_execute(&settings).await.map_err(sql(ACTION))?;
         Ok(Instance { admin, reader, tables })
     }
 

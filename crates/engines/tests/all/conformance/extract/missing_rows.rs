@@ -182,7 +182,7 @@ async fn deleted_rows_come_back_and_live_rows_stay() {
             .await
             .unwrap();
         assert_eq!(missing(&counted), [(90, 60), (3, 2)]);
-        for word in ["fresh", "gone", "numeric(12,4)", "tell"] {
+        for word in ["fresh", "gone", "numeric(12,4)", "tell", "may still refuse"] {
             let word = if is_postgres { word.into() } else { word.replace("numeric", "decimal") };
             assert!(counted.notes.iter().any(|note| note.contains(&word)), "{word}: {counted:?}");
         }
