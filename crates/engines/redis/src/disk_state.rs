@@ -145,11 +145,17 @@ pub(super) async fn update_anchor(node: &Node, info: &Info, now: Time) {
             .iter()
             .all(|key| info.is(key, "0"));
         let position = info.position().filter(|_| replicates && is_steady)?;
-        let size =
-            info.number::<i64>("aof_current_size")? + info.number::<i64>("aof_buffer_length")?;
+        let AppendOnlyFiles { generation, files: parts } = AppendOnlyFiles::find(node)?;
+        // A server does not count the base file that it has created at its first start.
+        let uncounted = match &parts[..] {
+            [base, _, ..] if info.is("aof_base_size", "0") => files::metadata(base).ok()?.len(),
+            _ => 0,
+        };
+        let size = info.number::<i64>("aof_current_size")?
+            + info.number::<i64>("aof_buffer_length")?
+            + uncounted.cast_signed();
         let difference = i64::try_from(position.bytes).ok()? - size;
         let second = now.micros() / 1_000_000;
-        let generation = AppendOnlyFiles::find(node)?.generation;
         let anchor = Anchor {
             role: info.role()?,
             history: position.history,
