@@ -73,7 +73,7 @@ fn a_flush_is_a_change_in_each_shard_and_keeps_later_writes() {
 fn deleted_keys_come_back_to_the_shards_that_have_their_slots_now() {
     let m = start().with_default_protection();
     create(&m, m.redis_engine(), "2", "1");
-    let before = fill(&m);
+    fill(&m);
     let second = &mut primaries(&m, NAME)[1];
     let keys = dump(second);
     let mut deletions = redis::pipe();
@@ -84,7 +84,11 @@ fn deleted_keys_come_back_to_the_shards_that_have_their_slots_now() {
     let listed = changes(&m, NAME, 1);
     assert_eq!(listed[0]["summary"], format!("deleted {} keys of shard 2", keys.len()));
     run_when_unlocked(&m, &["cluster", "shards", NAME, "--set", "3", "--yes"]);
+    // A move shifts the expiry times of the other keys a little.
+    let mut expected = all_keys(&m, NAME);
+    expected.extend(keys);
+    assert_eq!(expected.len(), 900);
     run_when_unlocked(&m, &["change", "undo", id(&listed[0]), "--yes"]);
-    assert!(all_keys(&m, NAME) == before);
+    assert!(all_keys(&m, NAME) == expected);
     assert_eq!(changes(&m, NAME, 0).len(), 1, "moved keys are no change");
 }

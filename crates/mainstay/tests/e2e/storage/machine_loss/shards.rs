@@ -19,14 +19,16 @@ fn a_rehearsal_and_a_recovery_replay_every_shard() {
     let writer = Writer::default();
     let load = writer.start(&m);
     wait_for_wal(&m, NAME);
-    let point = offsite_point(&m, NAME).unwrap();
     m.kill();
-    load.end();
-
     let rehearsed = recover(&m, &["--rehearse"]);
     assert_eq!(rehearsed.code, 0, "{rehearsed:?}");
     assert!(row(&rehearsed, NAME)["checks"].to_string().contains("replay"), "{rehearsed:?}");
+
+    m.up();
+    wait_for_wal(&m, NAME);
+    let point = offsite_point(&m, NAME).unwrap();
     lose_data_dir(&mut m);
+    load.end();
     let back = recover(&m, &["--yes"]);
     assert_eq!(back.code, 0, "{back:?}");
     let reached = time(&row(&back, NAME)["data_as_of"]).unwrap();
