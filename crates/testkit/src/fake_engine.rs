@@ -417,7 +417,8 @@ impl Engine for FakeEngine {
             incremental: Some(self),
             write_barrier: Some(self),
             assertion_queries: Some(self),
-            wal_archive: (self.style == Style::Halting).then_some(self),
+            wal_archive: (self.style == Style::Halting || self.faults.is_on(shards::ARCHIVES))
+                .then_some(self),
             console: Some(self),
             extensions: Some(self),
             extract: Some(self),

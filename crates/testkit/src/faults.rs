@@ -2,7 +2,9 @@
 //! `storage.publish`) before and after its effect. A test sets a fault at a point, and the next
 //! call that reaches the point triggers it.
 
-use crate::fake_engine::{attached::ATTACHED, cold::COLD, upgrade::HAS_LEVEL, voters::VOTES};
+use crate::fake_engine::{
+    attached::ATTACHED, cold::COLD, shards::ARCHIVES, upgrade::HAS_LEVEL, voters::VOTES,
+};
 use mainstay_model::{Error, ErrorCode, Result};
 use parking_lot::Mutex;
 use std::{
@@ -95,7 +97,7 @@ impl Faults {
         let visits = std::mem::take(&mut state.visits);
         let held = std::mem::take(&mut state.held);
         // These switches select features of the engine and are not faults, so they stay.
-        let switches = [VOTES, ATTACHED, COLD, HAS_LEVEL]
+        let switches = [VOTES, ATTACHED, COLD, HAS_LEVEL, ARCHIVES]
             .into_iter()
             .filter_map(|switch| state.switches.take(switch))
             .collect();

@@ -101,8 +101,10 @@ impl World {
         let sockets = snapshot.directories.iter().filter(|d| d.starts_with("s/")).count();
         // A step that is repeated may fetch one more segment into a WAL buffer. The buffer's own
         // directory is shown.
-        let is_segment =
-            |path: &str| path.strip_prefix("data/logs/").is_some_and(|inside| inside.contains('/'));
+        let is_segment = |path: &str| {
+            path.strip_prefix("data/logs/").is_some_and(|inside| inside.contains('/'))
+                || path.contains("/wal-spool/")
+        };
         // The saved rows of a change are a cache, which outlasts a failure but not a restart.
         let is_shown = |path: &&String| {
             !path.starts_with("s/") && !is_segment(path) && !path.contains("/changed-rows-")

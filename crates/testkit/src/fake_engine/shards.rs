@@ -21,6 +21,9 @@ use mainstay_model::{
 /// The argument of a server in a sharded cluster, followed by the cluster's ID.
 pub const SHARD_OF: &str = "--shard-of";
 
+/// With this switch, the engine that has shards has a WAL archive too.
+pub const ARCHIVES: &str = "engine.archives";
+
 /// Returns the row's hash slot. The hash is multiplicative, and its top 14 bits are used.
 pub fn slot_of(row: &str) -> u16 {
     let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(2_654_435_761);

@@ -22,6 +22,7 @@ use mainstay_control::{
 };
 use mainstay_model::{OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;
+use mainstay_testkit::fake_engine::shards::ARCHIVES;
 use mainstay_world::{
     Ack, ControlPlane, World, call, cluster, cluster_request, project, set_pitr, start, test_actor,
     topology,
@@ -128,6 +129,7 @@ impl Scenario for Archived {
         self.0.kind()
     }
     async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
+        world.fakes.faults.switch(ARCHIVES, true);
         self.0.prepare(world, control).await?;
         let on = dto::SetPointInTime { on: true, ..Default::default() };
         let operation = set_pitr(&control.app, &cluster(&control.app, "shop").await?, &on).await?;
