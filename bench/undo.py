@@ -8,7 +8,7 @@ import shutil
 import time
 from typing import Any
 
-from common import Mainstay, Scratch, parser, run, same, scale_of_size, table
+from common import Mainstay, Scratch, describe_steps, parser, run, same, scale_of_size, table
 from peers import PgBackRest, Postgres
 
 MISTAKE = "UPDATE orders SET cents = 0"
@@ -40,6 +40,7 @@ def undo(m: Mainstay) -> tuple[float, float]:
     change = wait_until_listed(m, known)[0]
     listed = time.monotonic() - began
     seconds, _ = m.timed("change", "undo", change["id"], "--yes")
+    print("steps:", describe_steps(m.cli("operation", "show", m.operation("undo_change")["id"])["steps"]), flush=True)
     same("the orders after the undo", m.psql("shop", SUM), expected)
     wait_until_listed(m, known + 1)
     return listed, seconds

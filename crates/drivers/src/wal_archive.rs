@@ -18,7 +18,9 @@ use crate::{
 };
 use async_trait::async_trait;
 use mainstay_model::{
-    BackupId, ClusterId, Error, ErrorCode, Time, backup::Check, node::WalPosition,
+    BackupId, ClusterId, Error, ErrorCode, Time,
+    backup::{BackupMetadata, Check},
+    node::WalPosition,
 };
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -211,6 +213,12 @@ pub trait WalArchiver: Send + Sync {
     /// Stops the running node from retaining WAL for the archive. The node need not be a primary.
     async fn release_wal(&self, node: &Node) -> Result<()>;
 
+    /// Whether the archived file with this name and size has only WAL from before the backup began,
+    /// so that a replay onto the backup does not need it.
+    fn precedes_backup(&self, _name: &str, _size: u64, _backup: &BackupMetadata) -> bool {
+        false
+    }
+
     /// Sets up the replay, after [`crate::engine::Backups::prepare_restore`] and before the
     /// isolated instance starts. `fetched` has one directory per part (`0`, `1`, ..., oldest
     /// first), and is removed. The instance will replay all writes acknowledged up to the target and
@@ -298,10 +306,7 @@ pub struct WalSegment {
 mod tests {
     use super::*;
     use crate::storage::SnapshotLabel;
-    use mainstay_model::{
-        backup::BackupMetadata,
-        change::{Change, Effect, EffectKind},
-    };
+    use mainstay_model::change::{Change, Effect, EffectKind};
 
     #[test]
     fn a_part_is_believed_when_it_says_all_of_itself_and_nothing_else() {

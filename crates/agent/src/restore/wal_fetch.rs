@@ -12,7 +12,7 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use mainstay_drivers::{
     files,
     progress::Progress,
-    storage::{SnapshotSink, Storage},
+    storage::{SnapshotEntry, SnapshotEntryKind, SnapshotSink, Storage},
     wal_archive::SEGMENTS_DIR,
 };
 use mainstay_model::{Error, ErrorCode, Result};
@@ -171,6 +171,26 @@ impl Agent {
         }
     }
 
+    /// Lists the files of a part that have only WAL from before the backup.
+    async fn list_earlier_wal(
+        &self,
+        staged: &StagedRestore<'_>,
+        storage: &dyn Storage,
+        snapshot: &str,
+    ) -> Result<Vec<PathBuf>> {
+        let archiver = self.wal_archiver(&staged.verb.plan.engine)?;
+        let backups = self.open_repository(&staged.verb.repository).await?;
+        let (_, backup) = backups.metadata(&staged.verb.snapshot).await?;
+        let is_earlier = |entry: &SnapshotEntry| {
+            let SnapshotEntryKind::File { size } = entry.kind else { return false };
+            let name = entry.path.file_name().unwrap_or_default().to_string_lossy();
+            archiver.precedes_backup(&name, size, &backup)
+        };
+        let entries = storage.entries(snapshot).await;
+        let entries = entries.map_err(|e| fetch_error(e, snapshot))?;
+        Ok(entries.into_iter().filter(is_earlier).map(|entry| entry.path).collect())
+    }
+
     /// Downloads the WAL segments of one part to the subdirectory named `number`.
     async fn fetch_part(
         &self,
@@ -186,23 +206,37 @@ impl Agent {
             .strip_prefix(root.path())
             .map_err(Error::internal)?
             .join(number.to_string());
+        // Only the first part can begin before the backup.
+        let earlier = match number {
+            0 => self.list_earlier_wal(staged, storage, snapshot).await?,
+            _ => vec![],
+        };
+        let skipped = earlier.clone();
         let shards = staged.shards.clone();
         let map_path = move |snapshot_path: &Path| {
             let is_of_other_shard = !shards.is_empty()
                 && RoundFileName::of_path(snapshot_path)
                     .is_some_and(|file| !shards.contains(&file.shard));
-            (snapshot_path.starts_with(SEGMENTS_DIR) && !is_of_other_shard)
+            let is_earlier = earlier.iter().any(|path| path == snapshot_path);
+            (snapshot_path.starts_with(SEGMENTS_DIR) && !is_of_other_shard && !is_earlier)
                 .then(|| part_dir.join(snapshot_path))
         };
         let sink = Arc::new(DirectorySink::new(root.open(".")?, staged.owner.clone(), map_path));
         let result = storage
-            .get(snapshot, Arc::clone(&sink) as Arc<dyn SnapshotSink>, &download.progress)
+            .get_except(
+                snapshot,
+                skipped,
+                Arc::clone(&sink) as Arc<dyn SnapshotSink>,
+                &download.progress,
+            )
             .await;
         if let Some(entry) = sink.refusal() {
             return Err(Error::invalid("snapshot", entry).with_code(ErrorCode::UnsafeArchive));
         }
-        result.map_err(|e| {
-            e.context(format!("fetching a part of the WAL archive, snapshot {snapshot}"))
-        })
+        result.map_err(|e| fetch_error(e, snapshot))
     }
+}
+
+fn fetch_error(error: Error, snapshot: &str) -> Error {
+    error.context(format!("fetching a part of the WAL archive, snapshot {snapshot}"))
 }

@@ -37,7 +37,10 @@ use mainstay_drivers::{
     },
 };
 use mainstay_engine_support::{arg, environment, private_file, remove_dir};
-use mainstay_model::{Error, ErrorCode, Time, backup::Check};
+use mainstay_model::{
+    Error, ErrorCode, Time,
+    backup::{BackupMetadata, Check},
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
@@ -212,6 +215,11 @@ impl WalArchiver for Postgres {
 
     async fn release_wal(&self, node: &Node) -> Result<()> {
         drop_slot(&connect_admin(node).await?, ARCHIVE_SLOT).await
+    }
+
+    fn precedes_backup(&self, name: &str, size: u64, backup: &BackupMetadata) -> bool {
+        let begin = segment_start_lsn(name, size);
+        begin.zip(backup.start.as_ref()).is_some_and(|(begin, start)| begin + size <= start.bytes)
     }
 
     async fn prepare_replay(&self, node: &Node, fetched: &Path, goal: &ReplayTarget) -> Result<()> {
@@ -417,6 +425,21 @@ mod tests {
             format_lsn(segment_start_lsn("0000000A00000001000000FF", SIZE).unwrap()),
             "1/FF000000"
         );
+    }
+
+    #[test]
+    fn only_whole_segments_before_a_backup_are_skipped() {
+        let start = Some(wal_position("1", 1, 4 * SIZE + 40));
+        let backup = BackupMetadata { start, ..BackupMetadata::default() };
+        for (name, is_skipped) in [
+            ("000000010000000000000003", true),
+            ("000000010000000000000004", false),
+            ("000000010000000000000003.partial", false),
+            ("00000002.history", false),
+        ] {
+            assert_eq!(Postgres::PLAIN.precedes_backup(name, SIZE, &backup), is_skipped, "{name}");
+            assert!(!Postgres::PLAIN.precedes_backup(name, SIZE, &BackupMetadata::default()));
+        }
     }
 
     #[test]

@@ -115,10 +115,11 @@ impl ChangeSource {
     }
 
     pub(super) async fn remove_nodes(&self, cx: &StepContext<App>, nodes: &[NodeId]) -> Result<()> {
-        for node in nodes {
-            destroy::remove_own_node_on(cx, self.host.as_ref(), node).await?;
-        }
-        Ok(())
+        let remove = |node| destroy::remove_own_node_on(cx, self.host.as_ref(), node);
+        futures::future::join_all(Vec::from_iter(nodes.iter().map(remove)))
+            .await
+            .into_iter()
+            .collect()
     }
 
     pub(super) async fn mark_undone(&self, cx: &StepContext<App>, tx: &mut Tx) -> Result<()> {

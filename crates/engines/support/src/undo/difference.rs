@@ -23,6 +23,8 @@ use std::{
 const TABLES_FILE: &str = "tables.json";
 /// The size of the earlier state's rows that are compared in memory.
 const SHARE_BYTES: u64 = if cfg!(test) { 1 << 10 } else { 16 << 20 };
+/// Keys that differ only in this many last bytes are neighbours.
+const NEIGHBOUR_BYTES: usize = 3;
 const MAX_SHARES: u64 = 128;
 /// A share that is still too large after this many divisions has very large rows.
 const MAX_DEPTH: u32 = 3;
@@ -280,7 +282,11 @@ impl Comparison {
             let mut outputs = outputs.collect::<Result<Vec<_>>>()?;
             let mut input = RowReader::open(path)?;
             while let Some(record) = input.next()? {
-                let share = hasher.hash_one(self.key(&record)) % shares;
+                // Neighbouring keys stay together at first. Otherwise the undo of each share would
+                // write to every page of the table again.
+                let key = self.key(&record);
+                let ignored = if depth == 0 { NEIGHBOUR_BYTES } else { 0 };
+                let share = hasher.hash_one(&key[..key.len().saturating_sub(ignored)]) % shares;
                 outputs[share as usize].push_record(&record)?;
             }
             outputs.into_iter().try_for_each(RowFile::close)?;
