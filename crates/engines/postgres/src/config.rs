@@ -382,7 +382,7 @@ pub(super) fn without_inherited(auto_conf: &str) -> String {
 /// Returns `postgresql.auto.conf` for restored data. It also lacks the settings with which a
 /// superuser's `ALTER SYSTEM` would start the original's jobs in a copy.
 pub(super) fn restored_auto_conf(auto_conf: &str) -> String {
-    without_settings(&without_inherited(auto_conf), &[PRELOAD_SETTING, LAUNCH_JOBS])
+    without_settings(&without_inherited(auto_conf), &[PRELOAD_SETTING, LAUNCH_JOBS, "fsync"])
 }
 
 fn without_settings(auto_conf: &str, names: &[&str]) -> String {

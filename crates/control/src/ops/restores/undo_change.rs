@@ -116,10 +116,11 @@ async fn read(cx: &StepContext<App>, state: &State) -> Result<()> {
         let save = SaveChangedRows { before: before?, after: after?, label, target, id, change };
         call_agent(cx, save).await.map_err(|e| source.with_advice(e))?;
     }
-    source.remove_nodes(cx, nodes).await
+    Ok(())
 }
 
-/// Counts or reverts the rows. If they are no longer saved, as after a restart, they are read again.
+/// Counts or reverts the rows, while the temporary nodes are removed. If the rows are no longer
+/// saved, as after a restart, they are read again.
 async fn compare(cx: &StepContext<App>, state: &State) -> Result<UndoCounts> {
     let undo = verbs::UndoChange {
         target: primary_plan(cx, state).await?,
@@ -127,10 +128,15 @@ async fn compare(cx: &StepContext<App>, state: &State) -> Result<UndoCounts> {
         spec: state.spec.clone(),
         count_only: state.count_only,
     };
-    let compared = match call_agent(cx, undo.clone()).await {
+    let attempt = || async {
+        let removing = state.source.remove_nodes(cx, &state.nodes);
+        let (compared, removed) = futures::join!(call_agent(cx, undo.clone()), removing);
+        removed.and(compared)
+    };
+    let compared = match attempt().await {
         Err(e) if e.code == ErrorCode::NotRestored => {
             read(cx, state).await?;
-            call_agent(cx, undo).await
+            attempt().await
         }
         compared => compared,
     };

@@ -11,7 +11,12 @@ mod needed;
 mod placeholders;
 mod relation;
 
-use crate::{Postgres, capture::manifest, connect::cluster_database};
+use crate::{
+    Postgres,
+    capture::manifest,
+    config::{auto_conf_path, read_auto_conf},
+    connect::cluster_database,
+};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -66,6 +71,9 @@ impl PartialRestores for Postgres {
 
     async fn add_placeholders(&self, node: &Node, omitted: &OmittedFiles) -> Result<()> {
         on_files(node, omitted, placeholders::add).await?;
+        // The agent syncs the recovered files with one call. The end of the restore removes this.
+        let settings = read_auto_conf(&node.paths.data).await? + "fsync = off\n";
+        node.put_files(vec![private_file(auto_conf_path(&node.paths.data), settings)]).await?;
         chown_to_node_user(node, &node.paths.data).await
     }
 
