@@ -193,6 +193,8 @@ pub struct LeaderFacts<'a> {
     pub key: Option<&'a LeaderRecord>,
     /// `None` without an etcd.
     pub etcd_answers: Option<bool>,
+    /// For each member of Mainstay's own etcd: whether it answers, and is not on the primary's host.
+    pub etcd_survivors: &'a [bool],
     /// Replicas that are known not to follow a primary that runs.
     pub disconnected: &'a [NodeId],
     /// Replicas that have stopped applying changes.
@@ -235,8 +237,17 @@ fn takeover_obstacle(facts: &LeaderFacts) -> Option<Message> {
         {
             Some("the host of a replica does not answer".into())
         }
+        _ if !keeps_majority(facts.etcd_survivors) => {
+            Some(etcd_message("etcd would have no majority without that host"))
+        }
         _ => None,
     }
+}
+
+/// A user's own etcd has no members on the hosts, so the loss of a host does not affect it.
+fn keeps_majority(survivors: &[bool]) -> bool {
+    let votes = survivors.iter().filter(|survives| **survives).count();
+    survivors.is_empty() || votes * 2 > survivors.len()
 }
 
 /// Forecasts what happens if the primary's host is lost now.
@@ -339,6 +350,18 @@ pub fn describe_takeover(cluster: &str, old: &str, new: &str, lost: &str) -> Str
 mod tests {
     use super::*;
     use mainstay_model::Time;
+
+    #[test]
+    fn a_takeover_needs_two_of_three_members_of_etcd() {
+        for (survivors, expected) in [
+            (&[][..], true),
+            (&[true, true, true], true),
+            (&[false, true, true], true),
+            (&[false, true, false], false),
+        ] {
+            assert_eq!(keeps_majority(survivors), expected, "{survivors:?}");
+        }
+    }
 
     #[test]
     fn etcd_keeps_its_members_and_spreads_the_rest() {

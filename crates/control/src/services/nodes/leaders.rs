@@ -12,7 +12,7 @@ use crate::{
     services::{clusters::topology::Topology, hosts::system_cluster},
 };
 use mainstay_model::{
-    ActionKind, ClusterId, Error, ErrorCode, Result, Time,
+    ActionKind, ClusterId, Error, ErrorCode, HostId, Result, Time,
     audit::AuditEntry,
     cluster::{Cluster, LastFailover},
     leader::{LeaderRecord, ReplicationMode},
@@ -113,6 +113,14 @@ pub(crate) async fn forecast_failover(
         .map(|node| node.id.clone())
         .filter(|id| app.with_observed(id, |seen| seen.apply_error.is_some()))
         .collect();
+    let primary = nodes.iter().find(|node| cluster.primary.as_ref() == Some(&node.id));
+    let survives = |member: &HostId| {
+        // Nodes name the first host as `None`.
+        let host = app.agent.joined_host(member).map(|_| member);
+        primary.is_none_or(|primary| primary.host.as_ref() != host)
+            && app.failover.is_member_reachable(member.as_str()) == Some(true)
+    };
+    let etcd_survivors = Vec::from_iter(stored.coordination.etcd.iter().map(survives));
     let nodes: Vec<_> = nodes
         .into_iter()
         .map(|node| (node, !app.agent.is_unreachable(node.host.as_ref())))
@@ -132,6 +140,7 @@ pub(crate) async fn forecast_failover(
         etcd_answers: (!members.is_empty()).then(|| {
             members.iter().any(|member| app.failover.is_member_reachable(member) == Some(true))
         }),
+        etcd_survivors: &etcd_survivors,
     })))
 }
 

@@ -48,6 +48,24 @@ fn a_replica_that_is_cut_off_is_not_preferred_to_one_that_has_every_write() {
 }
 
 #[test]
+fn no_takeover_is_promised_while_etcd_cannot_lose_another_host() {
+    let Some(mut fleet) = start_fleet(&["valkey"], None) else { return };
+    let Fleet { m, b, c, .. } = &mut fleet;
+    wait_for_candidates(m, "valkey", 2);
+    let other = if placement(m, "valkey").contains("@c*") { b } else { c };
+    other.cut_power();
+    let shown = until("the risk is shown", || {
+        let shown = saw(m.cli(&["cluster", "show", "valkey"]));
+        shown["host_failover"].to_string().contains("would have no majority").then_some(shown)
+    });
+    assert_eq!(shown["survives_host_loss"], false, "{shown}");
+    wait_for_candidates(m, "valkey", 0);
+    assert!(m.try_cli(&["doctor"]).out.contains("no_host_failover"));
+    other.spawn(&["agent", "run"], &[]);
+    wait_for_candidates(m, "valkey", 2);
+}
+
+#[test]
 fn a_replica_that_has_stopped_applying_does_not_take_over() {
     let Some(mut fleet) = start_fleet(&["mariadb"], None) else { return };
     let Fleet { m, b, c, .. } = &mut fleet;
