@@ -15,6 +15,8 @@ use mainstay_model::{
 pub struct CoordinationView {
     /// Whether a member of etcd answers, and no rebuild is under way.
     pub is_available: bool,
+    /// Whether enough hosts may have etcd, so that it can become available without the user.
+    pub has_hosts: bool,
     /// Whether users should do something about it.
     pub is_unwell: bool,
     pub sentence: Message,
@@ -60,6 +62,7 @@ pub async fn show(app: &App) -> Result<CoordinationView> {
     };
     let hosts_without_etcd: Vec<&str> =
         all.iter().filter(lacks_etcd).map(|host| host.name.as_str()).collect();
+    let has_hosts = !members.is_empty() || all.len() - hosts_without_etcd.len() >= 3;
     let rebuild = ActionKind::RebuildEtcd.action();
     let advice = match external.is_empty() {
         true => format!(
@@ -81,6 +84,7 @@ pub async fn show(app: &App) -> Result<CoordinationView> {
         ([], _) if app.options.external_etcd.is_some() => {
             "the external etcd is used as soon as there are two hosts and all answer".into()
         }
+        ([], _) if has_hosts => "etcd is set up as soon as all hosts answer".into(),
         ([], _) if hosts_without_etcd.is_empty() => format!(
             "failover between hosts needs three hosts, and this installation has {}",
             all.len()
@@ -117,6 +121,7 @@ pub async fn show(app: &App) -> Result<CoordinationView> {
     Ok(CoordinationView {
         lease_ms,
         is_available,
+        has_hosts,
         is_unwell: stored.is_rebuilding || !unreachable_members.is_empty() || warning.is_some(),
         sentence: Message::quoting(sentence, &[rebuild]),
         members,

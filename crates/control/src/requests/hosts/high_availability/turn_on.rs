@@ -26,10 +26,14 @@ use mainstay_model::{
 use mainstay_operations::LockMode;
 use mainstay_rpc::verbs::CheckStorageReach;
 use mainstay_store::{self as store, StoreKind, storages::StorageRow};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 const CLUSTER_NAME: &str = "mainstay-db";
 /// Text sorts by bytes, as in SQLite.
 const LOCALE: &str = "C";
+const ETCD_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Begins to turn high availability on, and returns warnings.
 pub async fn run(app: &App, by: &Actor) -> Result<Vec<Message>> {
@@ -66,11 +70,7 @@ async fn create(app: &App, by: &Actor) -> Result<()> {
         return Err(Error::conflict(ErrorCode::NoHost, why).with_action(add));
     }
     require_own_address(&all_hosts[0])?;
-    let etcd = coordination::show(app).await?;
-    if !etcd.is_available {
-        let why = format!("high availability needs failover between hosts: {}", etcd.sentence);
-        return Err(Error::conflict(ErrorCode::NoEtcd, why).with_actions(etcd.sentence.actions));
-    }
+    wait_for_etcd(app).await?;
     let storages = offsite_storages(app).await?;
     let project = system_project(app)?;
     let (mut cluster, port) = new_cluster(app, &project).await?;
@@ -105,6 +105,22 @@ async fn create(app: &App, by: &Actor) -> Result<()> {
     store::commit(tx).await?;
     app.runner.wake();
     Ok(())
+}
+
+/// etcd starts some seconds after the third host has joined.
+async fn wait_for_etcd(app: &App) -> Result<()> {
+    let deadline = Instant::now() + ETCD_TIMEOUT;
+    loop {
+        let etcd = coordination::show(app).await?;
+        if etcd.is_available {
+            return Ok(());
+        }
+        if !etcd.has_hosts || Instant::now() >= deadline {
+            let why = format!("high availability needs failover between hosts: {}", etcd.sentence);
+            return Err(Error::conflict(ErrorCode::NoEtcd, why).with_actions(etcd.sentence.actions));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// The project's name is random, so that it takes none that a user wants.
