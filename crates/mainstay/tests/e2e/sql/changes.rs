@@ -167,6 +167,7 @@ fn mistakes_are_undone(mut w: World, seeds: usize) {
     });
     for (round, event) in EVENTS.into_iter().cycle().take(rounds).enumerate() {
         run_round(&mut w, round, event);
+        eprintln!("{} seeds have passed", (round + 1) * SEEDS_PER_ROUND);
     }
     let acknowledged = load.end();
     let stored = shop.run("SELECT n FROM ledger");
