@@ -39,7 +39,8 @@ Examples:
     /// Undo one change in the running cluster, and keep all later writes
     #[command(after_help = "\
 Updated rows get back their values, deleted rows and keys come back, and inserted rows are deleted, all in one
-transaction. A row that was changed again since stays as it is, and is listed. A dropped table or database is restored.
+transaction. Later writes to other columns of a row are kept. A row whose wrong values were changed again stays as it
+is, and is listed. A dropped table or database is restored.
 The command shows the counts and asks; --dry-run only counts. The undo is a change too, and can be undone.
 
 Examples:

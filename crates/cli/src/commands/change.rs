@@ -11,7 +11,7 @@ use crate::{
     session::Session,
 };
 use mainstay_api_types::{ChangeList, ChangedRow, DataChange, Effect, UndoChange, routes};
-use mainstay_model::Time;
+use mainstay_model::{Time, change::count};
 use serde::Serialize;
 
 const MAX_PAGE: usize = 200;
@@ -125,8 +125,14 @@ async fn show(session: &Session, id: &str, with_rows: bool) -> Outcome<()> {
     session.show(&Details { change, rows })
 }
 
+/// Returns the word for what the change has written.
+fn noun(change: &DataChange) -> &'static str {
+    let has_keys = change.has_rows && change.effects.iter().all(|effect| effect.table.is_none());
+    if has_keys { "key" } else { "row" }
+}
+
 fn kept_clause(change: &DataChange) -> String {
-    let kept = change.kept.filter(|kept| *kept > 0);
+    let kept = change.kept.filter(|kept| *kept > 0).map(|kept| count(kept, noun(change)));
     kept.map(|kept| format!(", except for {kept} that had to stay")).unwrap_or_default()
 }
 

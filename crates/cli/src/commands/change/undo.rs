@@ -23,6 +23,8 @@ struct Report {
     kept_rows: Vec<ChangedRow>,
     #[serde(skip)]
     noun: &'static str,
+    #[serde(skip)]
+    cluster: String,
 }
 
 impl Report {
@@ -66,8 +68,9 @@ fn advise_on_old_values(report: &Report, args: &Undo) {
     }
     let ChangeUndone { change, undone, .. } = &report.result;
     note(if report.noun == "row" {
+        let cluster = clean(&report.cluster);
         format!(
-            "for the old values of the kept rows: mainstay restore extract --before {change} --table TABLE --as NAME --to CLUSTER"
+            "for the old values of the kept rows: mainstay restore extract --before {change} --table TABLE --as NAME --to {cluster}"
         )
     } else if *undone && report.written() > 0 {
         format!(
@@ -82,14 +85,18 @@ fn advise_on_old_values(report: &Report, args: &Undo) {
 async fn ask_and_undo(session: &Session, args: &Undo) -> Outcome<Report> {
     let id = &args.change;
     let change = session.get(routes::show_change(id)).await?;
-    let has_keys = change.has_rows && change.effects.iter().all(|effect| effect.table.is_none());
     let report = async |result: ChangeUndone| -> Outcome<Report> {
         let has_kept = result.tables.iter().any(|table| table.kept > 0);
         let kept_rows = match has_kept {
             true => rows::kept_page(session, id, SHOWN_ROWS, None).await?.items,
             false => vec![],
         };
-        Ok(Report { result, kept_rows, noun: if has_keys { "key" } else { "row" } })
+        Ok(Report {
+            result,
+            kept_rows,
+            noun: super::noun(&change),
+            cluster: change.cluster.clone(),
+        })
     };
     let undo = UndoChange { count_only: false, old_prefix: args.old_prefix.clone() };
     let count = UndoChange { count_only: true, ..undo.clone() };
@@ -157,7 +164,10 @@ impl Show for Report {
         }
         lines.extend(self.result.notes.iter().map(|text| format!("note: {}", clean(text))));
         if self.written() == 0 && self.total(|t| t.kept + t.unchanged) > 0 || lines.is_empty() {
-            lines.push(format!("no {} can be set back", self.noun));
+            lines.push(match self.total(|table| table.kept) {
+                0 => "nothing is left to undo".into(),
+                _ => format!("no {} can be set back", self.noun),
+            });
         }
         lines.join("\n")
     }
