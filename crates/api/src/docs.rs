@@ -57,7 +57,7 @@ pub fn document(nouns: &[Noun]) -> OpenApi {
                 }
                 std::collections::btree_map::Entry::Vacant(v) => drop(v.insert(item)),
             }
-            schemas.extend(e.schemas.clone());
+            schemas.extend(e.schemas.iter().flat_map(|build| build()));
         }
     }
     bounds::apply(&mut schemas);

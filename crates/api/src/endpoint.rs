@@ -59,8 +59,19 @@ pub struct Endpoint {
     /// Whether a token that is limited to copies can use the route. The handler then has to keep it
     /// to its own copies.
     pub allows_copy_tokens: bool,
-    /// The schemas of all types that the route uses, by name.
-    pub schemas: Vec<(String, RefOr<Schema>)>,
+    /// For each type that the route uses, the function that builds its schemas. The schemas of all
+    /// routes would take much memory, and only the document needs them.
+    pub schemas: Vec<fn() -> Schemas>,
+}
+
+/// Schemas by name.
+type Schemas = Vec<(String, RefOr<Schema>)>;
+
+fn schemas_of<T: ToSchema>() -> Schemas {
+    let mut schemas = vec![];
+    T::schemas(&mut schemas);
+    schemas.push((T::name().into_owned(), T::schema()));
+    schemas
 }
 
 fn schema_ref<T: ToSchema>() -> RefOr<Schema> {
@@ -102,8 +113,7 @@ impl Endpoint {
     }
     /// Adds the schema of `T`, and those of the types in it, to the document.
     fn add_schema<T: ToSchema>(mut self) -> Self {
-        T::schemas(&mut self.schemas);
-        self.schemas.push((T::name().into_owned(), T::schema()));
+        self.schemas.push(schemas_of::<T>);
         self
     }
     pub fn body<T: ToSchema>(mut self) -> Self {
