@@ -125,14 +125,8 @@ async fn show(session: &Session, id: &str, with_rows: bool) -> Outcome<()> {
     session.show(&Details { change, rows })
 }
 
-/// Returns the word for what the change has written.
-fn noun(change: &DataChange) -> &'static str {
-    let has_keys = change.has_rows && change.effects.iter().all(|effect| effect.table.is_none());
-    if has_keys { "key" } else { "row" }
-}
-
 fn kept_clause(change: &DataChange) -> String {
-    let kept = change.kept.filter(|kept| *kept > 0).map(|kept| count(kept, noun(change)));
+    let kept = change.kept.filter(|kept| *kept > 0).map(|kept| count(kept, rows::noun(change)));
     kept.map(|kept| format!(", except for {kept} that had to stay")).unwrap_or_default()
 }
 

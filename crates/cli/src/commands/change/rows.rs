@@ -5,7 +5,7 @@ use crate::{
     output::{clean, variant_name},
     session::Session,
 };
-use mainstay_api_types::{ChangedRow, ChangedValue, EffectKind, List, routes};
+use mainstay_api_types::{ChangedRow, ChangedValue, DataChange, EffectKind, List, routes};
 use std::{fs::File, os::unix::fs::OpenOptionsExt, path::Path};
 
 const MAX_COLUMNS: usize = 5;
@@ -15,6 +15,12 @@ fn short(value: &Option<String>) -> String {
     let value = value.as_deref().unwrap_or("absent");
     let is_cut = value.chars().count() > MAX_CHARS;
     value.chars().take(MAX_CHARS).chain(is_cut.then_some('…')).collect()
+}
+
+/// Returns the word for what the change has written.
+pub(super) fn noun(change: &DataChange) -> &'static str {
+    let has_keys = change.has_rows && change.effects.iter().all(|effect| effect.table.is_none());
+    if has_keys { "key" } else { "row" }
 }
 
 /// Describes a row in one line: `id 1042: status was 'paid', became 'void', and is 'shipped' now`.

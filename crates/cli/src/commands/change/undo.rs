@@ -91,12 +91,7 @@ async fn ask_and_undo(session: &Session, args: &Undo) -> Outcome<Report> {
             true => rows::kept_page(session, id, SHOWN_ROWS, None).await?.items,
             false => vec![],
         };
-        Ok(Report {
-            result,
-            kept_rows,
-            noun: super::noun(&change),
-            cluster: change.cluster.clone(),
-        })
+        Ok(Report { result, kept_rows, noun: rows::noun(&change), cluster: change.cluster.clone() })
     };
     let undo = UndoChange { count_only: false, old_prefix: args.old_prefix.clone() };
     let count = UndoChange { count_only: true, ..undo.clone() };
