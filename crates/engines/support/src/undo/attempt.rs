@@ -109,7 +109,8 @@ impl<'a> Attempt<'a> {
                     let item = |(number, change)| Item { number, change, now: None };
                     let mut items = Vec::from_iter((number..).zip(batch).map(item));
                     number += items.len();
-                    if phase == Phase::Updated && context.mode == Mode::Revert {
+                    let is_plain = phase == Phase::Updated && !context.tables[table].is_permuted;
+                    if is_plain && context.mode == Mode::Revert {
                         items = attempt.revert_untouched(live, table, items).await?;
                     }
                     attempt.read(live, table, &mut items).await?;
@@ -199,11 +200,20 @@ impl<'a> Attempt<'a> {
                 && !excluded.lost.is_empty()
                 && excluded.lost.contains(&context.content_hash(table, item.change.row()))
         };
+        // A later write to any column of such a row belongs to the row that had another key.
+        let is_entangled = |item: &Item| {
+            let content = |row: &Row| context.content_hash(table, row);
+            context.tables[table].is_permuted
+                && item.now.as_ref().map(content) != item.change.after().map(content)
+        };
         for item in items {
             match (item.change.decide(item.now.as_ref(), stamps), excluded.get(item.number)) {
                 (Decision::Nothing, _) => self.counts[table].unchanged += 1,
                 (Decision::Keep(reason), _) => self.keep(table, &item, &reason)?,
                 (_, Some(reason)) => self.keep(table, &item, reason)?,
+                (Decision::Update(_), _) if is_entangled(&item) => {
+                    self.keep(table, &item, &Reason::ChangedSince)?;
+                }
                 (Decision::Update(columns), _) => by_columns.entry(columns).or_default().push(item),
                 _ if is_moved(&item) => self.keep(table, &item, &Reason::KeepsNewKey)?,
                 _ => by_columns.entry(vec![]).or_default().push(item),
@@ -343,7 +353,7 @@ impl<'a> Attempt<'a> {
         for table in self.incomplete.iter().copied() {
             let saved = &context.tables[table];
             let UndoneRows { removed, reverted, .. } = self.counts[table];
-            if saved.moves == Moves::Untraceable && removed + reverted > 0 {
+            if (saved.moves == Moves::Untraceable || saved.is_permuted) && removed + reverted > 0 {
                 return Ok(Some(saved));
             }
             if reverted == 0 || self.unplaced.is_empty() {

@@ -56,9 +56,11 @@ pub struct SavedTable {
     pub key: Vec<usize>,
     /// The indexes of the columns that get their values from the server, whatever is saved for them.
     pub computed: Vec<usize>,
-    /// The number of saved rows in each phase. This and `moves` are set when the rows are saved.
+    /// The number of saved rows in each phase. This and the following are set when the rows are saved.
     pub rows: [u64; 3],
     pub moves: Moves,
+    /// Whether updated rows have only exchanged their content, as when keys were swapped or shifted.
+    pub is_permuted: bool,
 }
 
 impl SavedTable {
@@ -203,17 +205,21 @@ impl RowSaver {
             hasher: RandomState::new(),
             rows: [0; 3],
             balance: 0,
+            updated_balance: None,
         };
-        let compare = move || -> Result<([u64; 3], u64)> {
+        let compare = move || -> Result<([u64; 3], u64, Option<u64>)> {
             comparison.compare(&paths, 0)?;
-            let Comparison { inserted, updated, deleted, rows, balance, .. } = comparison;
+            let Comparison { inserted, updated, deleted, rows, balance, updated_balance, .. } =
+                comparison;
             [inserted, updated, deleted].into_iter().try_for_each(RowFile::close)?;
-            Ok((rows, balance))
+            Ok((rows, balance, updated_balance))
         };
-        let (rows, balance) =
+        let (rows, balance, updated_balance) =
             tokio::task::spawn_blocking(compare).await.map_err(Error::internal)??;
         table.rows = rows;
         table.moves = table.find_moves(effects, balance == 0);
+        table.is_permuted =
+            updated_balance.is_some_and(|sum| sum == 0 || sum.wrapping_add(balance) == 0);
         if rows != [0; 3] {
             self.tables.push(table);
         }
@@ -247,6 +253,8 @@ struct Comparison {
     rows: [u64; 3],
     /// The sum of the hashes of the inserted rows' content, less that of the deleted rows.
     balance: u64,
+    /// The same for the new and the old content of the updated rows. `None` if no content differs.
+    updated_balance: Option<u64>,
 }
 
 impl Comparison {
@@ -317,6 +325,11 @@ impl Comparison {
                     self.updated.push_record(&old)?;
                     self.updated.push_record(&record)?;
                     self.rows[Phase::Updated as usize] += 1;
+                    let change = self.content_hash(&record).wrapping_sub(self.content_hash(&old));
+                    if change != 0 {
+                        let sum = self.updated_balance.unwrap_or(0);
+                        self.updated_balance = Some(sum.wrapping_add(change));
+                    }
                 }
                 None => {
                     self.inserted.push_record(&record)?;

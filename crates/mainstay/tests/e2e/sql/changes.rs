@@ -198,6 +198,30 @@ fn seeds_mysql() {
         .for_each(|w| mistakes_are_undone(w, 200));
 }
 
+/// Undoing only one of the two rows would overwrite it with the content of the other.
+fn swapped_keys_are_undone_only_together(w: &World) {
+    const SEATS: &str = "SELECT concat(id, guest, paid) FROM seats ORDER BY id";
+    let shop = w.database("shop", None);
+    let seats = || Vec::from_iter(shop.run(SEATS).split_whitespace()).join(" ");
+    shop.run(
+        "CREATE TABLE seats (id int PRIMARY KEY, guest varchar(9), paid int);
+         INSERT INTO seats VALUES (1, 'ann', 0), (2, 'bob', 0);
+         BEGIN; UPDATE seats SET id = 9 WHERE id = 1; UPDATE seats SET id = 1 WHERE id = 2;
+         UPDATE seats SET id = 2 WHERE id = 9; COMMIT;",
+    );
+    let listed = list(w, &["--table", "seats"]);
+    let undo = ["change", "undo", id(&listed[0]), "--yes"];
+    for (later, expected) in [("guest = 'bo'", "1bo0 2ann0"), ("paid = 5", "1bob5 2ann0")] {
+        shop.run(&format!("UPDATE seats SET {later} WHERE id = 1"));
+        let refused = w.m.try_cli(&undo);
+        assert!(refused.code != 0 && refused.err.contains("could be lost"), "{refused:?}");
+        assert_eq!(seats(), expected);
+        shop.run("UPDATE seats SET guest = 'bob', paid = 0 WHERE id = 1");
+    }
+    w.m.cli(&undo);
+    assert_eq!(seats(), "1ann0 2bob0");
+}
+
 /// Follows what the commands print: a drop, a refusal and its advice, and the undo of an undo.
 fn a_user_is_led_through(w: World) {
     const PRICES: &str = "SELECT concat(sum(price), ' ', count(*)) FROM products";
@@ -267,6 +291,8 @@ fn a_user_is_led_through(w: World) {
         shop.run("SELECT concat(sum(price), ' ', count(updated_at)) FROM items").trim(),
         "3 1"
     );
+
+    swapped_keys_are_undone_only_together(&w);
 
     // The row cannot get its former key back, so it has to stay under the new one.
     shop.run(
