@@ -14,7 +14,7 @@ use crate::{
 };
 use futures::TryStreamExt;
 use mainstay_drivers::{Result, engine::Node, progress::Progress};
-use mainstay_engine_support::undo::{RowFile, RowSaver, SavedTable};
+use mainstay_engine_support::undo::{RowFile, RowSaver, SavedTable, States};
 use mainstay_model::{
     Error, ErrorCode,
     change::{Change, EffectKind},
@@ -48,7 +48,7 @@ pub(super) async fn save_rows(
     let (mut before, mut after) = tokio::try_join!(open_session(before), open_session(after))?;
     let constraints = foreign_keys::read_all(&mut before).await?;
     let writes = logged_writes(change);
-    let mut saver = RowSaver::new(dir);
+    let mut saver = RowSaver::new(dir, States::AllRows);
     for name in foreign_keys::reached_tables(&constraints, writes.clone()) {
         progress.start_phase(&format!("comparing the rows of {}", sanitize(&name.1)));
         let table = Definition::read(&mut before, &name).await?;

@@ -5,6 +5,7 @@ use super::{
     difference::{ChangeReader, Moves, Phase, SavedTable},
     display::RowList,
     errors::{altered_values, cannot_undo},
+    exchanges::KeptRows,
     foreign_keys::{Side, Suspects},
     live::{Constraint, LiveTables, Write, Written},
     rows::Row,
@@ -73,6 +74,8 @@ pub(super) struct Attempt<'a> {
     unplaced: HashSet<u64>,
     /// The tables in which a row does not get its earlier state back.
     incomplete: BTreeSet<usize>,
+    /// The kept rows of the tables in which rows may have exchanged their keys.
+    kept_updates: BTreeMap<usize, KeptRows>,
     /// The keys of the rows that a count would have deleted.
     freed_keys: HashSet<u64>,
     /// The single rows that a constraint has refused.
@@ -95,6 +98,7 @@ impl<'a> Attempt<'a> {
             lost: HashSet::new(),
             unplaced: HashSet::new(),
             incomplete: BTreeSet::new(),
+            kept_updates: BTreeMap::new(),
             freed_keys: HashSet::new(),
             refused: vec![],
         };
@@ -226,6 +230,10 @@ impl<'a> Attempt<'a> {
     fn keep(&mut self, table: usize, item: &Item, reason: &Reason) -> Result<()> {
         self.counts[table].kept += 1;
         self.incomplete.extend(item.change.before().map(|_| table));
+        let is_update = matches!(item.change, RowChange::Updated { .. });
+        if is_update && self.context.tables[table].may_exchange_keys {
+            self.kept_updates.entry(table).or_default().add(&item.change);
+        }
         if let RowChange::Deleted(row) = &item.change {
             let saved = &self.context.tables[table];
             if saved.moves == Moves::SameContent {
@@ -348,7 +356,7 @@ impl<'a> Attempt<'a> {
 
     /// Finds a table in which a row that does not get its earlier state back may be one of those that
     /// were deleted or overwritten under another key.
-    pub fn endangered_table(&self) -> Result<Option<&SavedTable>> {
+    pub fn endangered_table(&mut self) -> Result<Option<&'a SavedTable>> {
         let context = self.context;
         for table in self.incomplete.iter().copied() {
             let saved = &context.tables[table];
@@ -356,13 +364,17 @@ impl<'a> Attempt<'a> {
             if (saved.moves == Moves::Untraceable || saved.is_permuted) && removed + reverted > 0 {
                 return Ok(Some(saved));
             }
-            if reverted == 0 || self.unplaced.is_empty() {
+            let mut kept = self.kept_updates.get_mut(&table);
+            if reverted == 0 || self.unplaced.is_empty() && kept.is_none() {
                 continue;
             }
+            let content = saved.content();
             let is_unplaced = |row: &Row| self.unplaced.contains(&context.content_hash(table, row));
             let mut reader = ChangeReader::open(context.dir, table, Phase::Updated)?;
             while let Some(change) = reader.next()? {
-                if change.after().is_some_and(is_unplaced) {
+                if change.after().is_some_and(is_unplaced)
+                    || kept.as_mut().is_some_and(|kept| kept.has_successor(&change, &content))
+                {
                     return Ok(Some(saved));
                 }
             }

@@ -8,6 +8,7 @@ use super::{
     rows::{RowFile, RowReader, collect_batch, decode, size, values},
     rule::RowChange,
 };
+use foldhash::quality::RandomState;
 use mainstay_drivers::{Result, changes::SAMPLE_FILE, files};
 use mainstay_model::{
     Error,
@@ -16,7 +17,7 @@ use mainstay_model::{
 use serde::{Deserialize, Serialize};
 use std::{
     collections::HashMap,
-    hash::{BuildHasher, RandomState},
+    hash::{BuildHasher, Hash, Hasher},
     path::{Path, PathBuf},
 };
 
@@ -61,6 +62,9 @@ pub struct SavedTable {
     pub moves: Moves,
     /// Whether updated rows have only exchanged their content, as when keys were swapped or shifted.
     pub is_permuted: bool,
+    /// Whether a row may have got the key of another one. That takes a deferrable key, for which
+    /// the engine sets this, or other writes than one update of each row.
+    pub may_exchange_keys: bool,
 }
 
 impl SavedTable {
@@ -75,17 +79,20 @@ impl SavedTable {
         (0..self.columns.len()).filter(is_content).collect()
     }
 
+    /// The number of rows for which the log has this kind of write.
+    fn logged(&self, effects: &[Effect], kind: EffectKind) -> u64 {
+        let own = effects.iter().filter(|effect| {
+            effect.kind == kind
+                && effect.database.as_ref() == Some(&self.database)
+                && effect.table.as_ref() == Some(&self.name)
+        });
+        own.filter_map(|effect| effect.rows).sum()
+    }
+
     /// Keys have changed if more rows are new than were inserted, and may have if some updates are
     /// not accounted for. `is_balanced` says whether the new rows have the content of the deleted ones.
     fn find_moves(&self, effects: &[Effect], is_balanced: bool) -> Moves {
-        let logged = |kind: EffectKind| {
-            let own = effects.iter().filter(|effect| {
-                effect.kind == kind
-                    && effect.database.as_ref() == Some(&self.database)
-                    && effect.table.as_ref() == Some(&self.name)
-            });
-            own.filter_map(|effect| effect.rows).sum::<u64>()
-        };
+        let logged = |kind| self.logged(effects, kind);
         let [inserted, updated, deleted] = self.rows;
         let has_moves =
             inserted > logged(EffectKind::Inserted) || updated < logged(EffectKind::Updated);
@@ -164,23 +171,31 @@ pub fn saved_tables(dir: &Path) -> Result<Vec<SavedTable>> {
     serde_json::from_slice(&files::read(dir.join(TABLES_FILE))?).map_err(Error::internal)
 }
 
+/// Which rows the two states of a table have.
+#[derive(Clone, Copy, PartialEq)]
+pub enum States {
+    AllRows,
+    /// Those that the change has written, also if it gave them the same values.
+    WrittenRows,
+}
+
 /// Saves the rows of a change, one table after the other.
 pub struct RowSaver {
     dir: PathBuf,
+    states: States,
     tables: Vec<SavedTable>,
 }
 
 impl RowSaver {
-    pub fn new(dir: &Path) -> RowSaver {
-        RowSaver { dir: dir.into(), tables: vec![] }
+    pub fn new(dir: &Path, states: States) -> RowSaver {
+        RowSaver { dir: dir.into(), states, tables: vec![] }
     }
 
     fn state_paths(&self) -> [PathBuf; 2] {
         ["before", "after"].map(|name| self.dir.join(name))
     }
 
-    /// Returns the files for a table's rows before and after the change. A row that is the same in
-    /// both may be left out of both.
+    /// Returns the files for a table's rows before and after the change.
     pub fn begin_table(&self) -> Result<[RowFile; 2]> {
         let [before, after] = self.state_paths();
         Ok([RowFile::create(&before)?, RowFile::create(&after)?])
@@ -202,20 +217,20 @@ impl RowSaver {
             updated: create(Phase::Updated)?,
             deleted: create(Phase::Deleted)?,
             content: table.content(),
-            hasher: RandomState::new(),
-            rows: [0; 3],
-            balance: 0,
-            updated_balance: None,
+            hasher: RandomState::default(),
+            totals: Totals::default(),
         };
-        let compare = move || -> Result<([u64; 3], u64, Option<u64>)> {
+        let compare = move || -> Result<Totals> {
             comparison.compare(&paths, 0)?;
-            let Comparison { inserted, updated, deleted, rows, balance, updated_balance, .. } =
-                comparison;
+            let Comparison { inserted, updated, deleted, totals, .. } = comparison;
             [inserted, updated, deleted].into_iter().try_for_each(RowFile::close)?;
-            Ok((rows, balance, updated_balance))
+            Ok(totals)
         };
-        let (rows, balance, updated_balance) =
+        let Totals { rows, same_rows, balance, updated_balance } =
             tokio::task::spawn_blocking(compare).await.map_err(Error::internal)??;
+        let rewritten = if self.states == States::WrittenRows { same_rows } else { 0 };
+        let updated = rows[Phase::Updated as usize] + rewritten;
+        table.may_exchange_keys |= updated != table.logged(effects, EffectKind::Updated);
         table.rows = rows;
         table.moves = table.find_moves(effects, balance == 0);
         table.is_permuted =
@@ -250,7 +265,14 @@ struct Comparison {
     deleted: RowFile,
     content: Vec<usize>,
     hasher: RandomState,
+    totals: Totals,
+}
+
+#[derive(Default)]
+struct Totals {
     rows: [u64; 3],
+    /// The number of rows that both states have.
+    same_rows: u64,
     /// The sum of the hashes of the inserted rows' content, less that of the deleted rows.
     balance: u64,
     /// The same for the new and the old content of the updated rows. `None` if no content differs.
@@ -261,11 +283,13 @@ impl Comparison {
     fn content_hash(&self, record: &[u8]) -> u64 {
         let content =
             values(record).enumerate().filter(|(at, _)| self.content.binary_search(at).is_ok());
-        self.hasher.hash_one(Vec::from_iter(content))
+        let mut hasher = self.hasher.build_hasher();
+        content.for_each(|value| value.hash(&mut hasher));
+        hasher.finish()
     }
 
     fn key(&self, record: &[u8]) -> Vec<u8> {
-        let mut key = vec![];
+        let mut key = Vec::with_capacity(16 * self.key.len());
         for index in &self.key {
             let value = values(record).nth(*index).flatten().unwrap_or_default();
             key.extend_from_slice(&value.len().to_le_bytes());
@@ -284,7 +308,7 @@ impl Comparison {
         }
         let shares = (2 * bytes / SHARE_BYTES).min(MAX_SHARES);
         let share_path = |path: &Path, share: u64| path.with_added_extension(share.to_string());
-        let hasher = RandomState::new();
+        let hasher = RandomState::default();
         for path in paths {
             let outputs = (0..shares).map(|share| RowFile::create(&share_path(path, share)));
             let mut outputs = outputs.collect::<Result<Vec<_>>>()?;
@@ -309,7 +333,7 @@ impl Comparison {
     fn compare_in_memory(&mut self, before: &Path, after: &Path) -> Result<()> {
         // The rows keep the order in which they were read.
         let mut earlier: Vec<Option<Vec<u8>>> = vec![];
-        let mut places = HashMap::new();
+        let mut places = HashMap::with_hasher(RandomState::default());
         let mut input = RowReader::open(before)?;
         while let Some(record) = input.next()? {
             if places.insert(self.key(&record), earlier.len()).is_some() {
@@ -320,28 +344,29 @@ impl Comparison {
         let mut input = RowReader::open(after)?;
         while let Some(record) = input.next()? {
             match places.get(&self.key(&record)).and_then(|place| earlier[*place].take()) {
-                Some(old) if old == record => {}
+                Some(old) if old == record => self.totals.same_rows += 1,
                 Some(old) => {
                     self.updated.push_record(&old)?;
                     self.updated.push_record(&record)?;
-                    self.rows[Phase::Updated as usize] += 1;
+                    self.totals.rows[Phase::Updated as usize] += 1;
                     let change = self.content_hash(&record).wrapping_sub(self.content_hash(&old));
                     if change != 0 {
-                        let sum = self.updated_balance.unwrap_or(0);
-                        self.updated_balance = Some(sum.wrapping_add(change));
+                        let sum = self.totals.updated_balance.unwrap_or(0);
+                        self.totals.updated_balance = Some(sum.wrapping_add(change));
                     }
                 }
                 None => {
                     self.inserted.push_record(&record)?;
-                    self.rows[Phase::Inserted as usize] += 1;
-                    self.balance = self.balance.wrapping_add(self.content_hash(&record));
+                    self.totals.rows[Phase::Inserted as usize] += 1;
+                    self.totals.balance =
+                        self.totals.balance.wrapping_add(self.content_hash(&record));
                 }
             }
         }
         for record in earlier.into_iter().flatten() {
             self.deleted.push_record(&record)?;
-            self.rows[Phase::Deleted as usize] += 1;
-            self.balance = self.balance.wrapping_sub(self.content_hash(&record));
+            self.totals.rows[Phase::Deleted as usize] += 1;
+            self.totals.balance = self.totals.balance.wrapping_sub(self.content_hash(&record));
         }
         Ok(())
     }
@@ -358,7 +383,7 @@ mod tests {
         for seed in 0..20 {
             let mut random = StdRng::seed_from_u64(seed);
             let dir = tempfile::tempdir().unwrap();
-            let mut saver = RowSaver::new(dir.path());
+            let mut saver = RowSaver::new(dir.path(), States::AllRows);
             let mut files = saver.begin_table().unwrap();
             let mut states = [BTreeMap::new(), BTreeMap::new()];
             for key in 0..seed * 30 + 30 {

@@ -8,6 +8,7 @@ mod context;
 mod difference;
 mod display;
 pub mod errors;
+mod exchanges;
 mod foreign_keys;
 mod live;
 pub mod missing_rows;
@@ -17,7 +18,7 @@ mod revert;
 mod rows;
 mod rule;
 
-pub use difference::{RowSaver, SavedTable, saved_tables};
+pub use difference::{RowSaver, SavedTable, States, saved_tables};
 pub use display::{RowList, literal, unique_key_note};
 pub use errors::cannot_undo;
 pub use live::{Constraint, ForeignKey, LiveTables, Purpose, Write, Written};

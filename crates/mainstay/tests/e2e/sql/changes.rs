@@ -220,6 +220,21 @@ fn swapped_keys_are_undone_only_together(w: &World) {
     }
     w.m.cli(&undo);
     assert_eq!(seats(), "1ann0 2bob0");
+
+    // The keys are rotated, and other values change with them.
+    shop.run(
+        "INSERT INTO seats VALUES (3, 'cy', 0);
+         BEGIN; UPDATE seats SET id = id + 12, paid = 7; UPDATE seats SET id = id % 3 + 1; COMMIT;
+         UPDATE seats SET guest = 'bo' WHERE guest = 'bob'",
+    );
+    let listed = list(w, &["--table", "seats"]);
+    let undo = ["change", "undo", id(&listed[1]), "--yes"];
+    let refused = w.m.try_cli(&undo);
+    assert!(refused.code != 0 && refused.err.contains("could be lost"), "{refused:?}");
+    assert_eq!(seats(), "1cy7 2ann7 3bo7");
+    shop.run("UPDATE seats SET guest = 'bob' WHERE guest = 'bo'");
+    w.m.cli(&undo);
+    assert_eq!(seats(), "1ann0 2bob0 3cy0");
 }
 
 /// Follows what the commands print: a drop, a refusal and its advice, and the undo of an undo.

@@ -181,12 +181,14 @@ impl Definition {
         let key = self.key_columns()?;
         let saved = self.columns.iter().filter(|c| !c.is_generated || key.contains(&c.name));
         let columns = Vec::from_iter(saved.clone().map(|column| column.name.clone()));
+        let is_deferred = |k: &UniqueKey| k.is_deferrable && k.columns.as_deref() == Some(key);
         Ok(SavedTable {
             database: database.into(),
             name: self.table.full(),
             types: saved.map(|column| column.kind.clone()).collect(),
             key: key.iter().filter_map(|name| columns.iter().position(|c| c == name)).collect(),
             columns,
+            may_exchange_keys: self.unique_keys.iter().any(is_deferred),
             ..SavedTable::default()
         })
     }

@@ -16,16 +16,17 @@ use crate::{
     names::Name,
     reader::Reader,
 };
+use bytes::BytesMut;
 use futures::TryStreamExt;
 use mainstay_drivers::{Result, engine::Node, files::unblocked, progress::Progress};
-use mainstay_engine_support::undo::{Purpose, RowFile, RowSaver};
+use mainstay_engine_support::undo::{Purpose, RowFile, RowSaver, States};
 use mainstay_model::{Error, change::Change, error::sanitize};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt::Write,
     path::Path,
     pin::pin,
 };
+use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 
 const ACTION: &str = "reading the restored rows";
 const SEQUENCES_FILE: &str = "sequences.json";
@@ -39,6 +40,26 @@ pub(super) async fn saved_sequences(dir: &Path) -> Result<SavedSequences> {
 
 /// A tuple's page and its number there, in the order of their significance.
 type Place = [u8; 6];
+
+#[derive(Debug)]
+struct Tid<'a>(&'a Place);
+
+impl ToSql for Tid<'_> {
+    fn to_sql(
+        &self,
+        _: &Type,
+        out: &mut BytesMut,
+    ) -> std::result::Result<IsNull, Box<dyn std::error::Error + Sync + Send>> {
+        out.extend_from_slice(self.0);
+        Ok(IsNull::No)
+    }
+
+    fn accepts(kind: &Type) -> bool {
+        *kind == Type::TID
+    }
+
+    to_sql_checked!();
+}
 
 /// A table or partition that has a file.
 struct Leaf {
@@ -61,7 +82,7 @@ pub(crate) async fn save(
     dir: &Path,
     progress: &Progress,
 ) -> Result<()> {
-    let mut saver = RowSaver::new(dir);
+    let mut saver = RowSaver::new(dir, States::WrittenRows);
     let mut sequences = SavedSequences::new();
     if let Some((database, names)) = changed_tables(change) {
         let names = Vec::from_iter(names);
@@ -196,16 +217,18 @@ impl Instance {
         if places.is_empty() {
             return Ok(());
         }
-        let mut list = String::new();
-        for [a, b, c, d, e, f] in places.iter().copied() {
-            let page = u32::from_be_bytes([a, b, c, d]);
-            let _ = write!(list, ",\"({page},{})\"", u16::from_be_bytes([e, f]));
-        }
-        let query = format!("{query} WHERE ctid = ANY ($1::text::tid[])");
-        self.print(&query, &[&format!("{{{}}}", &list[1..])], file).await
+        // The subquery keeps the planner from looking at each place.
+        let query = format!("{query} WHERE ctid = ANY ((SELECT $1::tid[])::tid[])");
+        self.print(&query, &[&Vec::from_iter(places.iter().map(Tid))], file).await
     }
 
-    async fn print(&self, query: &str, parameters: &[&str], file: &mut RowFile) -> Result<()> {
+    async fn print(
+        &self,
+        query: &str,
+        parameters: &[&(dyn ToSql + Sync)],
+        file: &mut RowFile,
+    ) -> Result<()> {
+        let parameters = parameters.iter().copied();
         let rows = self.reader.query_raw(query, parameters).await.map_err(sql(ACTION))?;
         let mut rows = pin!(rows);
         while let Some(row) = rows.try_next().await.map_err(sql(ACTION))? {
