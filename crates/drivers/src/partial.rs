@@ -19,13 +19,18 @@ pub struct RestoreSubset {
     /// Further tables that are read together with `table`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub more_tables: Vec<String>,
+    /// Whether the server is only read after its recovery, without the checks that open every
+    /// database.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_only_read: bool,
 }
 
 impl RestoreSubset {
     /// The subset with these tables, or with the whole database if there are none.
     pub fn new(database: Option<String>, tables: impl IntoIterator<Item = String>) -> Self {
         let mut tables = tables.into_iter();
-        RestoreSubset { database, table: tables.next(), more_tables: tables.collect() }
+        let table = tables.next();
+        RestoreSubset { database, table, more_tables: tables.collect(), is_only_read: false }
     }
 
     /// Each table, or a single `None` for the whole database.
@@ -60,8 +65,8 @@ pub trait PartialRestores: Send + Sync {
     /// Creates placeholders, so that the server can recover without the omitted files.
     async fn add_placeholders(&self, node: &Node, omitted: &OmittedFiles) -> Result<()>;
 
-    /// Removes the placeholders after the server has recovered and stopped, so that reading omitted
-    /// data is an error. Fails if it cannot guarantee that.
+    /// Removes the placeholders after the server has recovered, so that reading omitted data is an
+    /// error. Fails if it cannot guarantee that.
     async fn remove_placeholders(&self, node: &Node, omitted: &OmittedFiles) -> Result<()>;
 
     /// Asks the running server which of the omitted files the requested table or database needs.

@@ -1,6 +1,7 @@
 //! Restores backups next to a node's current data, checks them, and swaps them in.
 
 pub mod browse;
+mod change_states;
 pub mod checks;
 mod clones;
 pub mod delta;
@@ -19,6 +20,7 @@ pub mod sinks;
 pub mod stage_restore;
 pub mod swap;
 pub(crate) mod transactions;
+mod twin_sink;
 mod undo_change;
 pub mod upgrade;
 mod wal_fetch;

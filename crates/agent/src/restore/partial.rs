@@ -21,6 +21,7 @@ use crate::{
         shard_parts::ShardParts,
         sinks::DirectorySink,
         stage_restore::{RestoreChecks, StagedRestore, require_passed_except_counts},
+        twin_sink::TwinSink,
     },
 };
 use mainstay_drivers::{
@@ -30,11 +31,11 @@ use mainstay_drivers::{
     storage::{SnapshotEntryKind, Storage},
 };
 use mainstay_model::{
-    Error, ErrorCode, Result,
+    Result,
     backup::{BackupMetadata, Check, ensure_checks_passed},
     output::RestoredFiles,
 };
-use mainstay_rpc::verbs::{StagePartialRestore, StagedData};
+use mainstay_rpc::verbs::{StagePartialRestore, StageRestore, StagedData};
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
@@ -45,7 +46,7 @@ use std::{
 /// The name of a check that only a partial restore has.
 const NEEDED_FILES_CHECK: &str = "needed_files";
 /// The second attempt adds the files that the server missed in the first.
-const MAX_ATTEMPTS: usize = 2;
+pub(super) const MAX_ATTEMPTS: usize = 2;
 /// How many paths are sent as skipped. This many fit well into one request to another host.
 const MAX_SKIPPED_PATHS: usize = 20_000;
 
@@ -54,9 +55,9 @@ pub(super) fn is_partial(restored: &StagedData) -> bool {
 }
 
 /// The inputs that all attempts share.
-struct PartialRestore<'a> {
-    engine: &'a dyn PartialRestores,
-    subset: &'a RestoreSubset,
+pub(super) struct PartialRestore<'a> {
+    pub engine: &'a dyn PartialRestores,
+    pub subset: &'a RestoreSubset,
     storage: Arc<dyn Storage>,
     metadata: BackupMetadata,
     /// All files of the backup.
@@ -106,21 +107,19 @@ impl Agent {
         Ok(outcome)
     }
 
-    /// Lists the backup's files, and makes up to [`MAX_ATTEMPTS`] attempts.
-    async fn restore_subset(
-        &self,
-        verb: &StagePartialRestore,
-        label: &Label,
-        context: &CallContext,
-    ) -> Result<RestoredFiles> {
-        let StagePartialRestore { restore, subset } = verb;
+    /// Returns what the attempts need, or the reason why the whole backup has to be restored.
+    pub(super) async fn list_backup_files<'a>(
+        &'a self,
+        restore: &StageRestore,
+        subset: &'a RestoreSubset,
+    ) -> Result<std::result::Result<PartialRestore<'a>, &'static str>> {
         let Some(engine) = self.extractor(&restore.plan.engine)?.partial_restores() else {
-            return Ok(RestoredFiles::full("this engine needs all files of a backup"));
+            return Ok(Err("this engine needs all files of a backup"));
         };
         let storage = self.open_repository(&restore.repository).await?;
         let (_, metadata) = storage.metadata(&restore.snapshot).await?;
         if metadata.engine != restore.plan.engine {
-            return Ok(RestoredFiles::full("another engine made the backup"));
+            return Ok(Err("another engine made the backup"));
         }
         let backups = self.backups(&restore.plan.engine)?;
         let mut files = OmittedFiles::new();
@@ -132,7 +131,21 @@ impl Agent {
             }
         }
         let snapshot_paths = by_size.into_iter().rev().map(|(_, path)| path).collect();
-        let partial = PartialRestore { engine, subset, storage, metadata, files, snapshot_paths };
+        Ok(Ok(PartialRestore { engine, subset, storage, metadata, files, snapshot_paths }))
+    }
+
+    /// Makes up to [`MAX_ATTEMPTS`] attempts.
+    async fn restore_subset(
+        &self,
+        verb: &StagePartialRestore,
+        label: &Label,
+        context: &CallContext,
+    ) -> Result<RestoredFiles> {
+        let StagePartialRestore { restore, subset } = verb;
+        let partial = match self.list_backup_files(restore, subset).await? {
+            Ok(partial) => partial,
+            Err(reason) => return Ok(RestoredFiles::full(reason)),
+        };
         let mut missed = BTreeSet::new();
         for _ in 0..MAX_ATTEMPTS {
             let staged = self.begin_staging(restore, label, context).await?;
@@ -196,7 +209,7 @@ impl Agent {
     }
 
     /// Fetches the `wanted` files and those that the engine chooses. Returns the others.
-    async fn fetch_subset(
+    pub(super) async fn fetch_subset(
         &self,
         partial: &PartialRestore<'_>,
         staged: &StagedRestore<'_>,
@@ -216,12 +229,13 @@ impl Agent {
             if wanted.is_empty() {
                 return Ok(omitted);
             }
-            let bytes = wanted.iter().filter_map(|path| omitted.remove(path)).sum();
+            let bytes: u64 = wanted.iter().filter_map(|path| omitted.remove(path)).sum();
             // Replaying writes about as much into the placeholders as the WAL has, until they are
             // full.
             let replayed_bytes = wal_bytes.min(omitted.values().sum());
-            self.require_space(staged.verb, bytes, wal_bytes.saturating_add(replayed_bytes))
-                .await?;
+            let copies = staged.with_twin().count() as u64;
+            let wal_bytes = wal_bytes.saturating_add(replayed_bytes).saturating_mul(copies);
+            self.require_space(staged.verb, bytes.saturating_mul(copies), wal_bytes).await?;
             self.fetch_files(partial, staged, std::mem::take(&mut wanted)).await?;
         }
     }
@@ -252,12 +266,14 @@ impl Agent {
             .take(MAX_SKIPPED_PATHS)
             .cloned()
             .collect();
-        let directory =
-            self.volumes.verified_root(&staged.verb.plan)?.open(staged.label.as_str())?;
-        let sink = Arc::new(
-            DirectorySink::new(directory, staged.owner.clone(), map_path)
-                .with_hooks(staged.hooks.clone()),
-        );
+        let mut sinks = vec![];
+        for each in staged.with_twin() {
+            let directory =
+                self.volumes.verified_root(&each.verb.plan)?.open(each.label.as_str())?;
+            let sink = DirectorySink::new(directory, each.owner.clone(), map_path.clone());
+            sinks.push(sink.with_hooks(each.hooks.clone()).temporary(staged.twin.is_some()));
+        }
+        let sink = Arc::new(TwinSink(sinks));
         let result = partial
             .storage
             .get_except(
@@ -267,23 +283,16 @@ impl Agent {
                 &staged.context.progress,
             )
             .await;
-        match sink.refusal() {
-            Some(entry) => {
-                Err(Error::invalid("snapshot", entry).with_code(ErrorCode::UnsafeArchive))
-            }
-            None => result,
-        }
+        sink.check().and(result)
     }
 
-    /// Recovers with the checks of every restore. Then it starts the server again, without
-    /// placeholders, and returns the files that the server misses. A placeholder stands in for an
-    /// omitted file while the server recovers.
-    async fn recover_partial(
+    /// Checks the fetched files, and adds the placeholders and the WAL.
+    pub(super) async fn prepare_partial(
         &self,
         partial: &PartialRestore<'_>,
         staged: &StagedRestore<'_>,
         omitted: &OmittedFiles,
-    ) -> Result<(RestoreChecks, BTreeSet<PathBuf>)> {
+    ) -> Result<Vec<Check>> {
         let StagedRestore { verb, node, context, .. } = staged;
         let backups = self.backups(&verb.plan.engine)?;
         let hooks = staged.hooks.as_deref();
@@ -300,6 +309,22 @@ impl Agent {
         if let Some(replay) = &verb.replay {
             self.fetch_wal(staged, replay).await?;
         }
+        Ok(prepared)
+    }
+
+    /// Recovers with the checks of every restore. Then it starts the server again, without
+    /// placeholders, and returns the files that the server misses. A placeholder stands in for an
+    /// omitted file while the server recovers.
+    async fn recover_partial(
+        &self,
+        partial: &PartialRestore<'_>,
+        staged: &StagedRestore<'_>,
+        omitted: &OmittedFiles,
+    ) -> Result<(RestoreChecks, BTreeSet<PathBuf>)> {
+        let StagedRestore { verb, node, context, .. } = staged;
+        let backups = self.backups(&verb.plan.engine)?;
+        let hooks = staged.hooks.as_deref();
+        let prepared = self.prepare_partial(partial, staged, omitted).await?;
         let mut outcome =
             self.check_in_isolation(staged, &ShardParts::select(&partial.metadata, None)?).await?;
         self.remove_isolated_instance(&staged.instance, StopMode::Kill).await?;

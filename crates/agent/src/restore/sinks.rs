@@ -20,7 +20,7 @@ use std::{
     io::{self, Write},
     num::NonZeroU64,
     ops::Range,
-    os::fd::OwnedFd,
+    os::{fd::OwnedFd, unix::fs::FileExt},
     path::{Component, Path, PathBuf},
     sync::Arc,
 };
@@ -45,6 +45,7 @@ pub(crate) struct DirectorySink {
     owner: Option<Owner>,
     map_path: PathMapper,
     hooks: Option<Arc<dyn RestoreHooks>>,
+    is_temporary: bool,
     /// The message about the last entry that was refused as unsafe.
     refused: Mutex<Option<String>>,
 }
@@ -60,6 +61,7 @@ impl DirectorySink {
             owner,
             map_path: Box::new(map_path),
             hooks: None,
+            is_temporary: false,
             refused: Mutex::default(),
         }
     }
@@ -67,6 +69,11 @@ impl DirectorySink {
     /// Lets the engine see the files while they are written.
     pub fn with_hooks(self, hooks: Option<Arc<dyn RestoreHooks>>) -> Self {
         DirectorySink { hooks, ..self }
+    }
+
+    /// Temporary files get holes for their zeros, and are not hurried to the disk.
+    pub fn temporary(self, is_temporary: bool) -> Self {
+        DirectorySink { is_temporary, ..self }
     }
 
     /// Returns which entry was refused, and why. The storage's own error does not say that.
@@ -173,7 +180,10 @@ impl DirectorySink {
         let fd = rustix::fs::openat(&parent, name, NEW_FILE, Mode::RUSR | Mode::WUSR)
             .map_err(|e| creation_error(path, e))?;
         self.set_owner(&fd)?;
-        let file = Box::new(PlainFileSink { file: File::from(fd), unflushed: 0..0 });
+        let file: Box<dyn FileSink> = match self.is_temporary {
+            true => Box::new(SparseFileSink { file: File::from(fd), size: 0 }),
+            false => Box::new(PlainFileSink { file: File::from(fd), unflushed: 0..0 }),
+        };
         match &self.hooks {
             Some(hooks) => hooks.wrap_file(path, file),
             None => Ok(file),
@@ -198,6 +208,28 @@ impl SnapshotSink for DirectorySink {
 
 fn creation_error(path: &Path, e: Errno) -> io::Error {
     if e == Errno::EXIST { unsafe_entry(path, "exists twice") } else { e.into() }
+}
+
+struct SparseFileSink {
+    file: File,
+    size: u64,
+}
+
+impl FileSink for SparseFileSink {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        static HOLE: [u8; 256 << 10] = [0; 256 << 10];
+        for block in bytes.chunks(HOLE.len()) {
+            if !HOLE.starts_with(block) {
+                self.file.write_all_at(block, self.size)?;
+            }
+            self.size += block.len() as u64;
+        }
+        Ok(())
+    }
+
+    fn finish(self: Box<Self>) -> io::Result<()> {
+        self.file.set_len(self.size)
+    }
 }
 
 struct PlainFileSink {

@@ -80,6 +80,15 @@ pub(super) struct StagedRestore<'a> {
     pub is_wal_fetched: AtomicBool,
     /// The shards of the backup that are restored. Empty if it has none.
     pub shards: Vec<u32>,
+    /// Another restore of the same backup and WAL, which gets every file that this one downloads.
+    /// Both are only read, and then deleted.
+    pub twin: Option<&'a StagedRestore<'a>>,
+}
+
+impl<'a> StagedRestore<'a> {
+    pub fn with_twin(&self) -> impl Iterator<Item = &StagedRestore<'a>> {
+        std::iter::once(self).chain(self.twin)
+    }
 }
 
 /// Returns the ID of the instance that runs next to a node's data. IDs of nodes have no dot.
@@ -315,6 +324,7 @@ impl Agent {
             context,
             is_wal_fetched: AtomicBool::new(false),
             shards: vec![],
+            twin: None,
         })
     }
 

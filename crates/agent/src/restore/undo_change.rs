@@ -6,7 +6,6 @@ use crate::{
     host::files::blocking,
     node::{
         heartbeat::{cancellable_with_heartbeat, with_heartbeat},
-        lifecycle::{IfUnknown, staging_lock_key},
         volumes::Label,
     },
     restore::{disk_watch::RestorePurpose, stage_restore::isolated_instance_id},
@@ -85,26 +84,14 @@ impl Agent {
         if self.saved_rows(&verb.target, &verb.id)?.is_some() {
             return Ok(Done {});
         }
-        let label = Label::parse(&verb.label)?;
-        let mut staging_locks = vec![];
-        for plan in [&verb.before, &verb.after] {
-            // The node's lock is needed only to check the call and save the plan.
-            drop(self.lock_node(plan, context, IfUnknown::Refuse).await?);
-            staging_locks.push(self.locks.acquire(staging_lock_key(&plan.id), progress).await?);
-            if !self.markers.get(&plan.id, &label)?.is_some_and(|marker| marker.is_ready()) {
-                let reason = format!("the backup was not restored to {}", plan.name);
-                return Err(Error::conflict(ErrorCode::NotRestored, reason));
-            }
-        }
+        let label = Label::parse(&verb.restores[0].label)?;
         let root = self.volumes.verified_root(&verb.target)?;
         let unfinished = format!("{name}.new");
         root.discard(&unfinished)?;
         root.ensure_dir(&unfinished, None)?;
         let dir = root.path().join(&unfinished);
-        let work = Box::pin(self.compare_instances(&verb, &label, &dir, context));
-        let mut saved =
-            self.watch_disk(&verb.target.id, RestorePurpose::Additional, progress, work).await;
-        for plan in [&verb.before, &verb.after] {
+        let mut saved = Box::pin(self.compare_instances(&verb, &label, &dir, context)).await;
+        for plan in verb.restores.iter().map(|restore| &restore.plan) {
             let instance = isolated_instance_id(&plan.id, &label);
             saved = saved.and(self.remove_isolated_instance(&instance, StopMode::Kill).await);
         }
@@ -131,16 +118,12 @@ impl Agent {
     ) -> Result<()> {
         const ACTION: &str = "comparing the data before and after the change";
         let progress = &context.progress;
-        progress.start_phase("starting the restored data in isolation");
-        let (before, after) = futures::join!(
-            Box::pin(self.start_restored(&verb.before, label, context)),
-            Box::pin(self.start_restored(&verb.after, label, context))
-        );
-        let (before, after) = (before?, after?);
+        let [before, after] = self.start_change_states(verb, label, context).await?;
         progress.start_phase(ACTION);
         let log = self.change_log(&verb.target.engine)?;
         let save = log.save_rows(&before, &after, &verb.change, dir, progress);
-        cancellable_with_heartbeat(progress, ACTION, save).await
+        let work = Box::pin(cancellable_with_heartbeat(progress, ACTION, save));
+        self.watch_disk(&verb.target.id, RestorePurpose::Additional, progress, work).await
     }
 
     /// Deletes the saved rows that an earlier run of the agent has left.

@@ -5,7 +5,7 @@ use crate::{
     agent::Agent,
     host::files::blocking,
     node::{heartbeat::with_heartbeat, locks::cancelled},
-    restore::{sinks::DirectorySink, stage_restore::StagedRestore},
+    restore::{sinks::DirectorySink, stage_restore::StagedRestore, twin_sink::TwinSink},
     wal::rounds::RoundFileName,
 };
 use futures::{StreamExt, stream::FuturesUnordered};
@@ -15,7 +15,7 @@ use mainstay_drivers::{
     storage::{SnapshotEntry, SnapshotEntryKind, SnapshotSink, Storage},
     wal_archive::SEGMENTS_DIR,
 };
-use mainstay_model::{Error, ErrorCode, Result};
+use mainstay_model::{Error, Result};
 use mainstay_rpc::verbs::WalReplay;
 use std::{
     io::ErrorKind,
@@ -91,7 +91,7 @@ impl Agent {
             futures::join!(working, Box::pin(self.download_wal(staged, &download)));
         let value = result?;
         downloaded?;
-        staged.is_wal_fetched.store(true, Ordering::Relaxed);
+        staged.with_twin().for_each(|each| each.is_wal_fetched.store(true, Ordering::Relaxed));
         Ok(value)
     }
 
@@ -221,7 +221,13 @@ impl Agent {
             (snapshot_path.starts_with(SEGMENTS_DIR) && !is_of_other_shard && !is_earlier)
                 .then(|| part_dir.join(snapshot_path))
         };
-        let sink = Arc::new(DirectorySink::new(root.open(".")?, staged.owner.clone(), map_path));
+        let mut sinks = vec![];
+        for each in staged.with_twin() {
+            let root = self.volumes.verified_root(&each.verb.plan)?.open(".")?;
+            let sink = DirectorySink::new(root, each.owner.clone(), map_path.clone());
+            sinks.push(sink.temporary(staged.twin.is_some()));
+        }
+        let sink = Arc::new(TwinSink(sinks));
         let result = storage
             .get_except(
                 snapshot,
@@ -230,9 +236,7 @@ impl Agent {
                 &download.progress,
             )
             .await;
-        if let Some(entry) = sink.refusal() {
-            return Err(Error::invalid("snapshot", entry).with_code(ErrorCode::UnsafeArchive));
-        }
+        sink.check()?;
         result.map_err(|e| fetch_error(e, snapshot))
     }
 }

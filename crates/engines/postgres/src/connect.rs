@@ -283,6 +283,13 @@ pub(super) async fn is_starting(node: &Node) -> bool {
     instance.is_ok_and(|instance| instance.state == InstanceState::Running)
 }
 
+/// Whether an isolated instance is still replaying its WAL, according to `postmaster.pid`. Each
+/// refused login would take a process, and time from the replay.
+pub(super) async fn is_replaying(node: &Node) -> bool {
+    let pid_file = unblocked::read_to_string(node.paths.data.join("postmaster.pid")).await;
+    pid_file.is_ok_and(|content| content.lines().nth(7).map(str::trim) == Some("standby"))
+}
+
 /// Waits up to one second for a starting server. After that, as in a long recovery, the caller
 /// connects anyway and gets the server's reason for refusing.
 async fn wait_for_start(node: &Node) {

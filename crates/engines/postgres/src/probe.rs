@@ -3,7 +3,7 @@
 //! older.
 
 use crate::{
-    connect::{Session, is_starting, try_connect_admin},
+    connect::{Session, is_replaying, is_starting, try_connect_admin},
     current_settings, slots,
     tools::{parse_lsn, wal_position},
 };
@@ -189,7 +189,11 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
 
 /// Logs in and observes the node. If the login fails, the kind of its error decides the state.
 async fn connect_and_observe(node: &Node, now: Time) -> NodeObservation {
-    if node.exposure == Exposure::Served && is_starting(node).await {
+    let is_early = match node.exposure {
+        Exposure::Served => is_starting(node).await,
+        Exposure::Isolated => is_replaying(node).await,
+    };
+    if is_early {
         return NodeObservation {
             state: EngineState::Starting,
             detail: Some("the database system is starting up".into()),

@@ -1,7 +1,9 @@
 //! Verbs that search the changes of a cluster, and undo one.
 
-use super::{Done, Verb};
-use mainstay_drivers::{changes::UndoSpec, engine::NodePlan, storage::RepositoryRef};
+use super::{Done, StageRestore, Verb, peers::RepositoryRights};
+use mainstay_drivers::{
+    changes::UndoSpec, engine::NodePlan, partial::RestoreSubset, storage::RepositoryRef,
+};
 use mainstay_model::{
     NodeId,
     change::{Change, ChangeFilter, ChangedRow, UndoCounts},
@@ -24,9 +26,10 @@ verbs! {
     CheckUndo { target: NodePlan, spec: UndoSpec } -> Done where on target.id;
     /// Returns whether `target` has the saved rows of the change with this `id`.
     HasChangedRows { target: NodePlan, id: String } -> bool where on target.id;
-    /// Saves what differs between the data that `StageRestore` staged in `label` of the temporary
-    /// nodes `before` and `after`. It is kept next to the data of `target`, for an hour.
-    SaveChangedRows { before: NodePlan, after: NodePlan, label: String, target: NodePlan, id: String, change: Change } -> Done where on target.id;
+    /// Restores `subset` as it was before and after the change, to two temporary nodes, and saves
+    /// what differs next to the data of `target`, for an hour. The two `restores` differ only in
+    /// their nodes and in where they stop.
+    SaveChangedRows { restores: [StageRestore; 2], subset: RestoreSubset, target: NodePlan, id: String, change: Change } -> Done where on target.id, using both_repositories;
     /// Reads a sample of the saved rows, or with `kept` those that the last `UndoChange` has kept.
     ReadChangedRows { target: NodePlan, id: String, kept: bool, offset: u64, limit: usize } -> ChangedRowPage where on target.id;
     /// Reverts the saved rows in `target`, and keeps the transaction open for a short time. With
@@ -37,4 +40,9 @@ verbs! {
     CommitUndo { target: NodePlan, id: String, spec: UndoSpec } -> Option<BTreeMap<String, u64>> where on target.id;
     /// Rolls back the transaction of `UndoChange` if it is open, and removes what is left.
     EndUndo { target: NodePlan, spec: UndoSpec } -> Done where on target.id;
+}
+
+fn both_repositories(verb: &mut SaveChangedRows) -> (Vec<&mut RepositoryRef>, RepositoryRights) {
+    let repositories = verb.restores.iter_mut().flat_map(|restore| restore.repositories().0);
+    (repositories.collect(), RepositoryRights::default())
 }

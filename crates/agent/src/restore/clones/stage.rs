@@ -179,6 +179,7 @@ impl Agent {
     ) -> Result<()> {
         // This describes the second directory, for its marker and its sink. No server runs on it.
         let unverified = StagedRestore {
+            twin: None,
             verb: staged.verb,
             label,
             node: staged.node.clone(),

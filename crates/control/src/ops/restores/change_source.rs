@@ -3,7 +3,7 @@
 use crate::{
     App,
     app::call_agent_on,
-    ops::{backups::restore_test::temporary_node, restores::partial, submit::label},
+    ops::{backups::restore_test::temporary_node, submit::label},
     services::{
         backups::{self, changes, wal_catalogue},
         clusters::topology,
@@ -72,13 +72,13 @@ impl ChangeSource {
         Ok(temporary_node(&topology, node, &self.version, Self::PURPOSE))
     }
 
-    /// Restores the change's tables to `node`, and returns the node's plan.
-    pub(super) async fn restore(
+    /// Creates `node`, and returns the restore of the data before or after the change to it.
+    pub(super) async fn prepare(
         &self,
         cx: &StepContext<App>,
         node: &NodeId,
         is_after: bool,
-    ) -> Result<NodePlan> {
+    ) -> Result<StageRestore> {
         let change = &self.change.change;
         let backup = backups::get(&cx.app, &self.backup).await?;
         let (repository, snapshot) =
@@ -93,8 +93,8 @@ impl ChangeSource {
             shards.find(|shard| Some(shard.number) == change.shard()).map(|shard| shard.slots());
         let plan = self.plan(cx, node).await?;
         call_agent_on(cx, self.host.as_ref(), PrepareNode { plan: plan.clone() }).await?;
-        let restore = StageRestore {
-            plan: plan.clone(),
+        Ok(StageRestore {
+            plan,
             repository,
             snapshot,
             label: label(Self::PURPOSE, &cx.operation),
@@ -102,16 +102,19 @@ impl ChangeSource {
             replay: Some(replay),
             accept_differences: false,
             slots,
-        };
+        })
+    }
+
+    /// The tables that the change has touched.
+    pub(super) fn subset(&self) -> RestoreSubset {
+        let change = &self.change.change;
         // An engine with partial restores has no transactions across databases.
         let database = change.effects.first().and_then(|effect| effect.database.clone());
         let mut tables =
             Vec::from_iter(change.effects.iter().filter_map(|e: &Effect| e.table.clone()));
         tables.sort();
         tables.dedup();
-        partial::restore(cx, self.host.as_ref(), restore, RestoreSubset::new(database, tables))
-            .await?;
-        Ok(plan)
+        RestoreSubset::new(database, tables)
     }
 
     pub(super) async fn remove_nodes(&self, cx: &StepContext<App>, nodes: &[NodeId]) -> Result<()> {

@@ -4,12 +4,9 @@
 //! transaction that the agent keeps open.
 
 use crate::{
-    App,
-    app::call_agent,
-    ops::{restores::change_source::ChangeSource, submit::label},
-    services::clusters::topology,
+    App, app::call_agent, ops::restores::change_source::ChangeSource, services::clusters::topology,
 };
-use mainstay_drivers::{changes::UndoSpec, engine::NodePlan};
+use mainstay_drivers::{changes::UndoSpec, engine::NodePlan, partial::RestoreSubset};
 use mainstay_model::{Error, ErrorCode, NodeId, Result, change::UndoCounts, output};
 use mainstay_operations::{LockMode, Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{self, CommitUndo, EndUndo, HasChangedRows, SaveChangedRows};
@@ -108,12 +105,12 @@ async fn read(cx: &StepContext<App>, state: &State) -> Result<()> {
     let id = source.change.id.clone();
     if !call_agent(cx, HasChangedRows { target: target.clone(), id: id.clone() }).await? {
         let (before, after) = futures::join!(
-            Box::pin(source.restore(cx, &nodes[0], false)),
-            Box::pin(source.restore(cx, &nodes[1], true))
+            Box::pin(source.prepare(cx, &nodes[0], false)),
+            Box::pin(source.prepare(cx, &nodes[1], true))
         );
-        let label = label(ChangeSource::PURPOSE, &cx.operation);
+        let subset = RestoreSubset { is_only_read: true, ..source.subset() };
         let change = source.change.change.clone();
-        let save = SaveChangedRows { before: before?, after: after?, label, target, id, change };
+        let save = SaveChangedRows { restores: [before?, after?], subset, target, id, change };
         call_agent(cx, save).await.map_err(|e| source.with_advice(e))?;
     }
     Ok(())

@@ -51,7 +51,7 @@ impl Operation for UndoDrop {
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
-            Effect::Restore => state.source.restore(cx, &state.node, false).await.map(drop),
+            Effect::Restore => restore(cx, state).await,
             Effect::Copy => copy(cx, state).await,
             Effect::Remove => remove(cx, state).await,
             Effect::Publish => apply_action(cx, state, ExtractAction::Publish).await,
@@ -101,6 +101,12 @@ impl Operation for UndoDrop {
 
 async fn primary_plan(cx: &StepContext<App>, state: &State) -> Result<NodePlan> {
     topology::load(&cx.app, &state.source.change.cluster).await?.primary_plan()
+}
+
+async fn restore(cx: &StepContext<App>, state: &State) -> Result<()> {
+    let State { source, node, .. } = state;
+    let before = source.prepare(cx, node, false).await?;
+    super::partial::restore(cx, source.host.as_ref(), before, source.subset()).await.map(drop)
 }
 
 async fn remove(cx: &StepContext<App>, state: &State) -> Result<()> {

@@ -35,6 +35,7 @@ pub(super) struct PartialTarget {
     pub database: String,
     /// The table as the user typed it. `None` selects the whole database.
     pub table: Option<String>,
+    pub is_only_read: bool,
     /// The major version of PostgreSQL, on which the layout of `pg_class` depends.
     pub major: u32,
 }
@@ -53,12 +54,20 @@ pub(super) fn next_files(
     )?;
     let candidates = relations(omitted);
     let mut chosen = BTreeSet::<Relation>::new();
-    // Nobody can connect to template0.
-    for database in databases(&candidates).into_iter().filter(|database| *database != TEMPLATE0) {
+    let is_named = |database: u32, wanted: &str| {
+        database_names.iter().any(|(oid, name)| *oid == database && name == wanted)
+    };
+    // A database that got its name after the backup may be any of them.
+    let opens_all =
+        !wanted.is_only_read || database_names.iter().all(|(_, name)| *name != wanted.database);
+    for database in databases(&candidates) {
+        let is_wanted = is_named(database, &wanted.database);
+        // Nobody can connect to template0.
+        if database == TEMPLATE0 || !(opens_all || is_wanted || is_named(database, "postgres")) {
+            continue;
+        }
         let in_database = candidates
             .range(Relation { database, filenode: 0 }..=Relation { database, filenode: u32::MAX });
-        let is_wanted =
-            database_names.iter().any(|(oid, name)| *oid == database && *name == wanted.database);
         // The restore itself copies template1 if the cluster's database was dropped, and it must
         // not copy a placeholder.
         if database == TEMPLATE1 || is_wanted && wanted.table.is_none() {

@@ -49,6 +49,7 @@ impl PartialRestores for Postgres {
             let wanted = guess::PartialTarget {
                 database: former_name.map_or(database, String::as_str).into(),
                 table: table.map(String::from),
+                is_only_read: subset.is_only_read,
                 major: version_key(&node.installed.version).first().copied().unwrap_or_default(),
             };
             let files = on_files(node, omitted, move |data, omitted| {
