@@ -172,6 +172,8 @@ pub enum AlertKind {
     DataUnverified,
     /// The control plane is meant to be highly available, but would not survive the loss of a host.
     ControlPlaneAtRisk,
+    /// A background task of Mainstay keeps failing, or makes no progress.
+    TaskStalled,
 }
 
 impl AlertKind {
@@ -230,6 +232,7 @@ impl AlertKind {
             AlertKind::LongLockWait => "long_lock_wait",
             AlertKind::CollationChanged => "collation_changed",
             AlertKind::TaskCrashed => "task_crashed",
+            AlertKind::TaskStalled => "task_stalled",
             AlertKind::SingleCopy => "single_copy",
             AlertKind::NodeSlow => "node_slow",
             AlertKind::BackupsOnFirstHost => "backups_on_first_host",

@@ -17,5 +17,6 @@ pub mod node_limits;
 pub mod notices;
 pub mod public_certificate;
 pub mod query_text;
+pub mod stalled_tasks;
 pub mod transactions;
 pub mod usage_alerts;

@@ -2,7 +2,8 @@
 //! host, any other to the first host. Where a host is an `Option<HostId>`, `None` is the first
 //! host.
 
-use super::leadership::Leadership;
+use super::{leadership::Leadership, task_results::note_progress};
+use crate::plan::monitoring::stalled_tasks::RunProgress;
 use futures::future::BoxFuture;
 use mainstay_drivers::{
     progress::{Progress, ProgressSample},
@@ -18,7 +19,7 @@ use mainstay_rpc::{
     AgentClient, ChunkStream, ErasedVerb, OLDEST_PROTOCOL, PendingReply, ProgressCallback, Verb,
     ignore_progress,
     verbs::{
-        AgentDescription, FirstHostWatch, HostedNode,
+        AgentDescription, DeleteSnapshots, FirstHostWatch, HostedNode, PruneRepository,
         peers::{RepositoryRights, RepositoryTicket},
     },
 };
@@ -33,6 +34,8 @@ use std::{
 /// How long a [`RepositoryTicket`] is valid: longer than any backup or restore takes. Other hosts
 /// get such a ticket instead of a storage's credentials and keys.
 const TICKET_DAYS: i64 = 7;
+/// The verbs that may take hours and report no progress.
+const UNMEASURED_VERBS: [&str; 2] = [PruneRepository::NAME, DeleteSnapshots::NAME];
 
 /// Connects to other hosts, and signs certificates with the installation's CA.
 pub trait HostNetwork: Send + Sync {
@@ -366,8 +369,30 @@ impl<'a> HostAgent<'a> {
         PendingReply::new(self.perform_erased(operation, generation, verb, Box::new(progress)))
     }
 
-    /// Like `perform`, for a verb of any type. Returns the reply as JSON.
+    /// Like `perform`, for a verb of any type. Returns the reply as JSON. The verb's progress and
+    /// its end count as progress of the background task that calls it.
     pub(super) fn perform_erased(
+        self,
+        operation: &'a str,
+        generation: i64,
+        verb: &'a dyn ErasedVerb,
+        mut progress: ProgressCallback<'a>,
+    ) -> BoxFuture<'a, Result<String>> {
+        let clock = &self.agents.clock;
+        let is_unmeasured = UNMEASURED_VERBS.contains(&verb.wire_name());
+        let report = move |sample: ProgressSample| {
+            let activity = sample.sentence.clone();
+            note_progress(RunProgress { at: clock.now(), activity, is_unmeasured });
+            progress(sample);
+        };
+        Box::pin(async move {
+            let reply = self.send(operation, generation, verb, Box::new(report)).await;
+            note_progress(RunProgress::at(clock.now()));
+            reply
+        })
+    }
+
+    fn send(
         self,
         operation: &'a str,
         generation: i64,

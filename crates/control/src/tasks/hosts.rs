@@ -11,7 +11,7 @@ pub mod providers;
 
 use crate::{
     App,
-    app::agents::HostEntry,
+    app::{agents::HostEntry, task_results::note_failure},
     services::hosts::{self, tunnels},
 };
 use futures::future::join_all;
@@ -56,6 +56,7 @@ async fn update_host(app: &App, entry: &HostEntry) {
             "host {} could not be brought up to date, retrying: {e}",
             entry.host.name
         );
+        note_failure(e.context(format!("host {}", entry.host.name)));
     }
 }
 

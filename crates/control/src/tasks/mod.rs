@@ -221,8 +221,8 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.every("unused_machines", Duration::from_secs(60), |app| async move {
         hosts::providers::check_unused_machines(&app).await
     });
-    tasks.every("task_alerts", Duration::from_secs(60), |app| async move {
-        supervisor::settle_alerts(&app).await
+    tasks.with_state("task_alerts", Duration::from_secs(30), |app, pending| {
+        Box::pin(supervisor::check_tasks(app, pending))
     });
     tasks.every("upgrade", Duration::from_secs(60), |app| async move {
         clusters::upgrade::all(&app).await

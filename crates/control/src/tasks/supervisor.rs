@@ -1,17 +1,21 @@
-//! Every run of a background task goes through here, so that a panic ends that run only, and does
-//! not go unnoticed.
+//! Every run of a background task goes through here, so that a panic ends that run only, and an
+//! alert reports a task that panics, keeps failing or hangs.
 
 use crate::{
     App,
     app::task_results::TaskResult,
+    plan::monitoring::{
+        alert_delays::{Delays, PendingAlerts},
+        stalled_tasks::describe_stall,
+    },
     services::{monitoring::alerts, people::projects},
 };
 use futures::{FutureExt, future::BoxFuture};
 use mainstay_model::{
-    Error, Result, Time,
+    Error, ErrorCode, Result, Time,
     alert::{AlertCondition, AlertKind},
 };
-use std::{panic::AssertUnwindSafe, time::Duration};
+use std::{collections::BTreeSet, panic::AssertUnwindSafe, time::Duration};
 use tokio::{
     sync::Notify,
     time::{MissedTickBehavior, interval, sleep},
@@ -20,6 +24,9 @@ use tokio_util::sync::CancellationToken;
 
 /// How long an alert lasts at least, so that somebody sees it although the next run succeeds.
 const ALERT_SECONDS: f64 = 3600.0;
+/// A stall has to show in two checks, as a jump of the clock makes every running task look stalled
+/// for a moment. The alert outlasts a restart, until the task has had time to run.
+const STALL_DELAYS: Delays = Delays { raise: 20.0, pause: 0.0, clear: 90.0 };
 /// Several operations often end together, and the transaction that woke a task has to be committed
 /// first.
 const WAKE_DELAY: Duration = Duration::from_secs(2);
@@ -33,8 +40,8 @@ pub async fn run_supervised<T>(
     task: &'static str,
     run: impl Future<Output = Result<T>>,
 ) -> Option<T> {
-    let result = catch_panic(app, task, run).await;
-    app.task_results.record_run(task, app.now(), result.is_ok());
+    let run = Box::pin(catch_panic(app, task, run));
+    let result = app.task_results.record_run(task, || app.now(), run).await;
     result
         .inspect_err(|e| {
             tracing::warn!(
@@ -86,6 +93,52 @@ pub async fn catch_panic<T>(
         );
     }
     Err(Error::internal(format!("the background task {task} panicked")))
+}
+
+/// Raises and clears all alerts about background tasks.
+pub(super) async fn check_tasks(app: &App, pending: &mut PendingAlerts) -> Result<()> {
+    settle_alerts(app).await?;
+    settle_stalls(app, pending).await
+}
+
+/// Keeps an alert open for each stalled task.
+async fn settle_stalls(app: &App, pending: &mut PendingAlerts) -> Result<()> {
+    let kind = AlertKind::TaskStalled;
+    let project = projects::resolve(app, projects::DEFAULT).await?.id;
+    let mut open = app.active_alerts().await?;
+    open.retain(|alert| alert.condition.kind == kind);
+    let results = app.task_results.all();
+    let mut tasks: BTreeSet<&str> = results.keys().copied().collect();
+    tasks.extend(open.iter().map(|alert| alert.condition.object.as_str()));
+    let now = app.now();
+    let mut conditions = vec![];
+    for task in tasks {
+        let alert = open.iter().find(|alert| alert.condition.object == task);
+        let result = results.get(task).cloned().unwrap_or_default();
+        let failed = result.failed_runs.as_ref().filter(|_| !has_other_alert(app, &result));
+        let stall = describe_stall(task, result.progress.as_ref(), failed, now);
+        // A task that has not succeeded yet may be stalled as it was before a restart.
+        let has_succeeded = result.last_run.is_some_and(|(_, succeeded)| succeeded);
+        let is_unknown = stall.is_none() && results.contains_key(task) && !has_succeeded;
+        let is_stalled = (!is_unknown).then_some(stall.is_some());
+        let raised_at = alert.map(|alert| alert.raised_at);
+        if pending.alerting_since((kind, task), is_stalled, STALL_DELAYS, raised_at, now).is_some()
+        {
+            let object = ("task", task, task);
+            let new = stall.map(|text| AlertCondition::for_object(&project, kind, object, text));
+            conditions.extend(new.or(alert.map(|alert| alert.condition.clone())));
+        }
+    }
+    alerts::settle(app, &[kind], &conditions).await
+}
+
+/// Whether the task's failures are reported as a panic, or as a host that does not answer.
+fn has_other_alert(app: &App, result: &TaskResult) -> bool {
+    let Some(failed) = &result.failed_runs else { return false };
+    let is_host_silent =
+        || app.agent.joined_hosts().iter().any(|entry| entry.last_seen.health_error.is_some());
+    is_alarming(result, app.now())
+        || failed.last_error.code == ErrorCode::AgentUnreachable && is_host_silent()
 }
 
 /// Keeps an alert open for each task that has panicked recently, or has not succeeded since.

@@ -33,6 +33,7 @@ const HOSTS: Place = { label: 'View hosts', to: '{project}/hosts' };
 /** By the code of the finding. One without a place shows its actions, or else its command. */
 const PLACES: Partial<Record<string, Place>> = {
   endpoint_address_lost: { label: 'View cluster', to: '{cluster}' },
+  task_stalled: { label: 'View alerts', to: '/p/default/alerts' },
   no_offsite_storage: { label: 'Add storage', to: '{project}/storages', opens: 'open' },
   backups_only_local: { label: 'View recovery status', to: '{cluster}' },
   no_schedule: BACKUPS,

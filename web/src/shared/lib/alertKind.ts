@@ -23,6 +23,7 @@ const TITLES: Record<string, string> = {
   writes_blocked: 'Writes blocked',
   collation_changed: 'Collation changed',
   task_crashed: 'Background task crashed',
+  task_stalled: 'Background task stalled',
   single_copy: 'No second copy of writes',
   node_slow: 'Node responds slowly',
   backups_on_first_host: 'Backups depend on the first host',

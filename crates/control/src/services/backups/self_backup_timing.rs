@@ -82,18 +82,23 @@ pub async fn list(app: &App) -> Result<Vec<StorageCopies>> {
     Ok(all)
 }
 
-/// Whether the storage needs a copy: it has none from the last day with this [`state_fingerprint`],
-/// or only one in the repository of earlier versions. No copy is due shortly after a failure.
+/// Whether the storage needs a copy. No copy is due shortly after a failure.
 pub(crate) fn is_due(status: &SelfBackupStatus, fingerprint: &str, now: Time) -> bool {
     let awaits_retry = status.error.is_some()
         && status.tried_at.is_some_and(|t| now.seconds_since(t) < RETRY_SECONDS);
+    !awaits_retry && !is_up_to_date(status, fingerprint, now)
+}
+
+/// Whether the storage has a copy from the last day with this [`state_fingerprint`]. One in the
+/// repository of earlier versions does not count.
+pub(crate) fn is_up_to_date(status: &SelfBackupStatus, fingerprint: &str, now: Time) -> bool {
     let is_covered = status
         .last
         .as_ref()
         .is_some_and(|l| l.covers == fingerprint && now.seconds_since(l.at) < DAY_SECONDS);
     // Without `repository`, an earlier version made the copy for the keys of the project `default`.
     let has_own_key = status.last.as_ref().is_some_and(|l| l.repository.is_some());
-    !(awaits_retry || (is_covered && has_own_key))
+    is_covered && has_own_key
 }
 
 /// Returns a text that identifies the database's current state. Reads and the copies themselves do

@@ -7,6 +7,7 @@
 
 use crate::{
     App,
+    app::task_results::note_failure,
     ops::{
         backups::{child_backup, restore_test::Drill},
         nodes::shards::SLOT_MOVING_OPERATIONS,
@@ -129,6 +130,7 @@ pub async fn expire_parts(app: &App) -> Result<()> {
                 "expired parts of the WAL archive of {} could not be deleted, retrying later: {e}",
                 cluster.name
             );
+            note_failure(e.context(format!("cluster {}", cluster.name)));
         }
     }
     Ok(())

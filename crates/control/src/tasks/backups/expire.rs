@@ -6,8 +6,8 @@
 //! backups would be deleted at once. The reason is shown as a warning of the cluster.
 
 use crate::{
-    App, plan::backups::retention::Clock, requests::backups::retention::sweep,
-    tasks::supervisor::run_supervised,
+    App, app::task_results::note_failure, plan::backups::retention::Clock,
+    requests::backups::retention::sweep, tasks::supervisor::run_supervised,
 };
 use mainstay_model::{ClusterId, Result, Time};
 use mainstay_store::{self as store, retention::Notes};
@@ -80,6 +80,7 @@ async fn apply_to(app: &App, clusters: BTreeSet<ClusterId>) -> Result<Clock> {
                 inside = e.internal_detail,
                 "retention did not run for cluster {cluster}: {e}"
             );
+            note_failure(e.context(format!("cluster {cluster}")));
         }
     }
     Ok(clock)

@@ -8,6 +8,7 @@
 
 use crate::{
     App,
+    app::task_results::note_failure,
     plan::storages::location,
     services::backups::{
         control_plane_key,
@@ -15,14 +16,14 @@ use crate::{
         own_history::{self, OwnHistory},
         self_backup::{self, COPIES_KEPT, LastSelfBackup, SelfBackupStatus},
         self_backup_timing::{
-            self, is_due, last_urgent_change, state_fingerprint, target_storages,
+            self, is_due, is_up_to_date, last_urgent_change, state_fingerprint, target_storages,
         },
     },
     tasks::supervisor::run_supervised,
 };
 use mainstay_drivers::storage::{CONTROL_PLANE_KIND, SnapshotLabel};
 use mainstay_model::{
-    ActionKind, BackupId, Error, Message, Result, Time,
+    ActionKind, BackupId, Error, ErrorCode, Message, Result, Time,
     alert::{AlertCondition, AlertKind},
     history::Provenance,
 };
@@ -123,6 +124,9 @@ pub async fn check(
             || (has_waited_enough && is_due(&status, &last.mark, now))
         {
             due_storages.push((row, status));
+        } else if !is_up_to_date(&status, &last.mark, now) {
+            // The task has not succeeded while it only waits for the next attempt.
+            note_failed_copy(&row, &status);
         }
     }
     if due_storages.is_empty() {
@@ -183,6 +187,7 @@ async fn copy_to_storages(
                 status.error = Some(e.message);
             }
         }
+        note_failed_copy(&row, &status);
         save_status(app, &row, &status).await?;
     }
     if control_plane_key::saved_at(app).await?.is_none() {
@@ -191,6 +196,16 @@ async fn copy_to_storages(
     }
     // Deletes the local copy, as it contains the key.
     delete_local_copies(dir).await
+}
+
+/// Counts this run as failed if the storage's last copy has. An unhealthy storage has its own alert.
+fn note_failed_copy(row: &StorageRow, status: &SelfBackupStatus) {
+    let is_healthy = row.last_check.as_ref().is_none_or(|check| check.ok);
+    if let Some(why) = status.error.as_ref().filter(|_| is_healthy) {
+        let name = &row.name;
+        let message = format!("Mainstay's own database was not backed up to storage {name}: {why}");
+        note_failure(Error::failed(ErrorCode::BackupFailed, message));
+    }
 }
 
 /// Locks the copy for a short time, if the storage has object lock. The task `lock` sets the long

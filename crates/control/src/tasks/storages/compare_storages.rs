@@ -3,6 +3,7 @@
 
 use crate::{
     App,
+    app::task_results::note_failure,
     plan::storages::{comparison::PERIOD_SECONDS, location},
     requests::storages::{self, contents},
     services::{backups::own_history, storages::comparison},
@@ -27,6 +28,7 @@ pub async fn all(app: &App) -> Result<()> {
                 "the comparison with storage {} will be repeated: {e}",
                 row.name
             );
+            note_failure(e.context(format!("storage {}", row.name)));
         }
         comparison::forget_unused(app).await?;
     }

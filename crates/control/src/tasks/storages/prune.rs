@@ -3,6 +3,7 @@
 
 use crate::{
     App,
+    app::task_results::note_failure,
     services::{backups, storages::repositories},
 };
 use mainstay_model::{Result, Time, cluster::Cluster};
@@ -22,6 +23,7 @@ pub async fn all(app: &App) -> Result<()> {
                 "the repositories of {} will be pruned later: {e}",
                 cluster.name
             );
+            note_failure(e.context(format!("cluster {}", cluster.name)));
         }
     }
     Ok(())

@@ -3,7 +3,11 @@
 
 use crate::{
     App,
-    plan::storages::{read_budget::Reader, scrub},
+    app::task_results::{note_failure, note_progress},
+    plan::{
+        monitoring::stalled_tasks::RunProgress,
+        storages::{read_budget::Reader, scrub},
+    },
     requests,
     services::{
         self,
@@ -14,11 +18,14 @@ use crate::{
 };
 use mainstay_drivers::storage::ScrubDepth;
 use mainstay_model::{
-    ClusterId, Error, ErrorKind, Result, StorageId, alert::AlertKind, backup::Backup,
+    ClusterId, Error, ErrorKind, OperationId, Result, StorageId, alert::AlertKind, backup::Backup,
     cluster::Cluster, scrub::ScrubRecord, wal::WalPart,
 };
 use mainstay_store::{self as store, storages::StorageRow};
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    time::Duration,
+};
 
 /// How often the size of a repository is measured for the forecast of its traffic.
 const MEASURE_SECONDS: f64 = 86_400.0;
@@ -55,7 +62,8 @@ pub async fn all(app: &App) -> Result<()> {
                     inside = e.internal_detail,
                     "the stored backups of cluster {} could not be verified yet: {e}",
                     cluster.name
-                )
+                );
+                note_failure(e.context(format!("cluster {}", cluster.name)));
             }
         }
     }
@@ -189,7 +197,7 @@ async fn scrub_storage(
                         backup.id,
                         backup.cluster_name
                     );
-                    app.runner.wait(&id).await?;
+                    wait_for_operation(app, &id).await?;
                 }
                 Err(Error { kind: ErrorKind::Conflict, .. }) => return Ok(false),
                 Err(e) => return Err(e),
@@ -197,6 +205,17 @@ async fn scrub_storage(
         }
     }
     settle_alerts(app).await.map(|()| true)
+}
+
+/// Waits for the operation's end. The wait counts as progress of this task, as an operation that
+/// stops making progress fails by itself.
+async fn wait_for_operation(app: &App, id: &OperationId) -> Result<()> {
+    loop {
+        match tokio::time::timeout(Duration::from_secs(60), app.runner.wait(id)).await {
+            Ok(ended) => return ended.map(drop),
+            Err(_) => note_progress(RunProgress::at(app.now())),
+        }
+    }
 }
 
 /// Scrubs a repository that has only WAL, without an operation, and saves the scrub's record.

@@ -45,6 +45,12 @@ pub const CHECKS: &[Check] = &[
         test: Test::Cluster(clusters::endpoint_address_lost),
     },
     Check {
+        code: "task_stalled",
+        title: "Background work makes no progress",
+        remedy: "Remove the cause that the alert names.",
+        test: Test::Installation(installation::task_stalled),
+    },
+    Check {
         code: "no_offsite_storage",
         title: "No off-site backup storage",
         remedy: "Add a storage on another machine, so that backups survive the loss of this one.",

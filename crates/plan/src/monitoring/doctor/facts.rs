@@ -174,6 +174,8 @@ pub struct InstallationFacts {
     pub is_from_first_release: bool,
     /// The name of an off-site storage that lacks a build in use, and the reason.
     pub build_not_stored: Option<(String, String)>,
+    /// The sentences of the alerts about stalled background tasks.
+    pub stalled_tasks: Vec<String>,
 }
 
 /// What a check has found on one object.

@@ -107,6 +107,15 @@ pub fn control_plane_kit_not_saved(facts: &InstallationFacts) -> Option<Gap> {
     )
 }
 
+pub fn task_stalled(facts: &InstallationFacts) -> Option<Gap> {
+    let (first, others) = facts.stalled_tasks.split_first()?;
+    let detail = match others.len() {
+        0 => first.clone(),
+        count => format!("{first}. The alerts name {}", pluralize(count, "other stalled task")),
+    };
+    Some(Gap::new(detail).run("mainstay alert list"))
+}
+
 pub fn no_heartbeat(facts: &InstallationFacts) -> Option<Gap> {
     (!facts.has_heartbeat).then(|| {
         Gap::new("no enabled channel gets heartbeats")

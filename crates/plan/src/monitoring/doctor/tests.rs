@@ -577,8 +577,9 @@ fn hosts() {
 
 #[test]
 fn the_installation() {
-    let cases: [Case<InstallationFacts>; 13] = [
+    let cases: [Case<InstallationFacts>; 14] = [
         (|_| {}, ""),
+        (|f| f.stalled_tasks = vec!["it hangs".into()], "task_stalled: alert list"),
         (
             |f| f.has_heartbeat = false,
             "no_heartbeat: notifier add ping --kind webhook --url URL --events heartbeat",

@@ -23,7 +23,8 @@ use crate::{
 };
 use futures::future::{join_all, join3};
 use mainstay_model::{
-    Result, build, cluster::SocketAddress, fleet::Host, host_name, notification::NotificationKind,
+    Result, alert::AlertKind, build, cluster::SocketAddress, fleet::Host, host_name,
+    notification::NotificationKind,
 };
 use mainstay_rpc::verbs::{AgentDescription, DescribeAgent, ExamineHost};
 use mainstay_store as store;
@@ -91,6 +92,8 @@ pub(super) async fn gather(app: &App) -> Result<InstallationFacts> {
     let heartbeats = notifiers::subscribed_to(app, NotificationKind::Heartbeat).await?;
     let reports = rehearsals::list(app).await?.items;
     let rehearsals_passed = reports.iter().map(|report| report.passed).collect();
+    let mut stalls = app.active_alerts().await?;
+    stalls.retain(|alert| alert.condition.kind == AlertKind::TaskStalled);
     Ok(InstallationFacts {
         // Without backups of itself, Mainstay needs no kit.
         kit: app.options.self_backup_dir.is_some().then_some(control_plane_kit_facts(app).await?),
@@ -103,6 +106,7 @@ pub(super) async fn gather(app: &App) -> Result<InstallationFacts> {
         storage_without_newer_backup: storage_without_newer_backup(app).await?,
         is_from_first_release,
         build_not_stored: stored_builds::first_problem(app).await?,
+        stalled_tasks: stalls.into_iter().map(|alert| alert.condition.sentence).collect(),
     })
 }
 
