@@ -320,6 +320,19 @@ pub struct Alert {
     pub acknowledged_by: Option<String>,
     /// When the problem ended. `None` while the alert is active.
     pub cleared_at: Option<Time>,
+    /// `None` if the alert's notification was sent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Hold>,
+}
+
+/// Why the notification of an alert is not sent yet.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Hold {
+    /// It is not known yet whether the loss of a host has caused the alert.
+    Undecided,
+    /// This alert about a lost host has reported the cause.
+    CausedBy(AlertId),
 }
 
 impl AlertCondition {

@@ -12,6 +12,7 @@ pub mod engine_warnings;
 pub mod health;
 pub mod index_advice;
 pub mod kernel;
+pub mod lost_host;
 pub mod metrics;
 pub mod node_limits;
 pub mod notices;

@@ -7,6 +7,7 @@ pub mod etcd;
 pub mod first_host;
 pub(crate) mod high_availability;
 pub mod host_alerts;
+pub(crate) mod lost_hosts;
 pub mod providers;
 
 use crate::{

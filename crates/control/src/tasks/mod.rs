@@ -122,7 +122,7 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
         sync_etcd_and_leaders(&app).await
     });
     tasks.with_state("unreachable_hosts", Duration::from_secs(1), |app, pending| {
-        Box::pin(hosts::host_alerts::check_unreachable(app, pending))
+        Box::pin(hosts::lost_hosts::all(app, pending))
     });
     tasks.with_state("disk_use", Duration::from_secs(1), |app, rounds| {
         Box::pin(hosts::disk_use::all(app, rounds))

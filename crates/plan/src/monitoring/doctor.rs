@@ -9,6 +9,8 @@ mod installation;
 mod tests;
 mod upgrade;
 
+pub(crate) use installation::format_names;
+
 use checks::{CHECKS, Check, NO_HOST_FAILOVER, Test};
 use facts::{DoctorFacts, Gap};
 use mainstay_model::Time;

@@ -6,7 +6,10 @@
 
 use crate::{
     clusters::status,
-    monitoring::alert_delays::{Delays, PendingAlerts},
+    monitoring::{
+        alert_delays::{Delays, PendingAlerts},
+        lost_host,
+    },
     nodes::better_copy,
 };
 use mainstay_model::{
@@ -129,7 +132,8 @@ pub fn nodes_slow(
 
 /// The alerts for a host that does not answer: one for `project`, which gets the alerts about the
 /// whole installation, and one for each project with nodes on the host. `is_silent` says whether
-/// the last call failed, and is `None` before the first. `answered_at` is the last answer.
+/// the last call failed, and is `None` before the first. `answered_at` is the last answer. The
+/// caller adds the sentence from [`lost_host::describe`].
 pub fn host_unreachable(
     host: &Host,
     (is_silent, answered_at): (Option<bool>, Option<Time>),
@@ -148,7 +152,7 @@ pub fn host_unreachable(
         hosted_clusters.iter().map(|c| &c.project).chain([project]).collect();
     let project_condition = |project: &ProjectId| {
         let kind = AlertKind::HostUnreachable;
-        let object = format!("{project}:{}", host.id);
+        let object = lost_host::alert_object(project, &host.id);
         let raised = open.iter().find(|a| a.condition.is_about(kind, &object)).map(|a| a.raised_at);
         pending.alerting_since(
             (kind, &object),
@@ -157,7 +161,6 @@ pub fn host_unreachable(
             raised,
             now,
         )?;
-        let show = ActionKind::ShowHost.target(&host.name);
         Some(AlertCondition {
             project: project.clone(),
             kind,
@@ -171,11 +174,8 @@ pub fn host_unreachable(
                 .filter(|c| &c.project == project)
                 .map(|c| c.id.clone())
                 .collect(),
-            sentence: format!(
-                "host {} does not answer, so the state of its nodes is unknown; see {show}",
-                host.name
-            ),
-            actions: vec![show],
+            sentence: String::new(),
+            actions: vec![],
         })
     };
     projects.into_iter().filter_map(project_condition).collect()
@@ -477,6 +477,7 @@ pub(crate) mod tests {
             acknowledged_at: None,
             acknowledged_by: None,
             cleared_at: None,
+            hold: None,
         }
     }
 

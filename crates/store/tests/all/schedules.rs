@@ -379,6 +379,7 @@ async fn overview_queries(store: &Store) {
         acknowledged_at: None,
         acknowledged_by: None,
         cleared_at: None,
+        hold: None,
     };
     let own = alert(AlertCondition::for_cluster(&shop, AlertKind::NodeDown, "down"), NOW);
     let cleared = Alert { cleared_at: Some(NOW), ..alert(own.condition.clone(), NOW) };

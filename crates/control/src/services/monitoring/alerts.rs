@@ -3,12 +3,20 @@
 //! A *condition* describes a problem that exists now, and its `sentence` is the text for users.
 //! Tasks compute all current conditions and *settle* them: new ones raise an alert, and alerts
 //! without a condition are cleared.
+//!
+//! With several hosts, an alert that the loss of a host can cause *holds* its notification, until
+//! the task `unreachable_hosts` has found that no lost host explains it.
 
-use crate::{App, plan::monitoring::notices::Draft, services::monitoring::notices};
+use crate::{
+    App,
+    plan::monitoring::{lost_host, notices::Draft},
+    services::monitoring::notices,
+};
 use mainstay_model::{
     AlertId, HostId, NodeId, OptionalExtension, ProjectId, Result, Time,
-    alert::{Alert, AlertCondition, AlertKind},
-    notification::NotificationKind,
+    alert::{Alert, AlertCondition, AlertKind, Hold},
+    notification::{EventFilter, NotificationKind},
+    text::pluralize,
 };
 use mainstay_operations::Tx;
 use mainstay_store::{
@@ -48,6 +56,15 @@ fn is_visible(condition: &AlertCondition) -> bool {
 
 /// Raises an alert for the condition, unless it is open already.
 pub async fn raise(tx: &mut Tx, now: Time, condition: &AlertCondition) -> Result<()> {
+    raise_with_hold(tx, now, condition, None).await
+}
+
+async fn raise_with_hold(
+    tx: &mut Tx,
+    now: Time,
+    condition: &AlertCondition,
+    hold: Option<Hold>,
+) -> Result<()> {
     if !is_visible(condition) {
         return Ok(());
     }
@@ -65,6 +82,7 @@ pub async fn raise(tx: &mut Tx, now: Time, condition: &AlertCondition) -> Result
                 acknowledged_at: None,
                 acknowledged_by: None,
                 cleared_at: None,
+                hold,
             };
             tracing::warn!(
                 "alert {} raised: {}",
@@ -72,7 +90,7 @@ pub async fn raise(tx: &mut Tx, now: Time, condition: &AlertCondition) -> Result
                 alert.condition.sentence
             );
             store::alerts::insert(tx, &alert).await?;
-            notify(tx, &alert, condition.kind.notification_kind(), now).await
+            notify(tx, &alert, Event::Raised, now).await
         }
     }
 }
@@ -118,15 +136,54 @@ pub async fn clear(tx: &mut Tx, now: Time, kind: AlertKind, object: &str) -> Res
     let alert = Alert { cleared_at: Some(now), ..alert };
     tracing::info!("alert {} cleared: {}", alert.condition.kind.as_str(), alert.condition.sentence);
     store::alerts::update(tx, &alert).await?;
-    notify(tx, &alert, NotificationKind::AlertCleared, now).await
+    notify(tx, &alert, Event::Cleared, now).await
+}
+
+/// Changes why these alerts hold their notifications. `None` sends the notification.
+pub(crate) async fn change_holds(app: &App, changes: Vec<(AlertId, Option<Hold>)>) -> Result<()> {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let mut tx = app.store.begin_write().await?;
+    for (id, hold) in changes {
+        let before = store::alerts::get(&mut tx, &id).await?;
+        if before.cleared_at.is_some() {
+            continue;
+        }
+        let alert = Alert { hold, ..before };
+        store::alerts::update(&mut tx, &alert).await?;
+        if alert.hold.is_none() {
+            notify(&mut tx, &alert, Event::Released, app.now()).await?;
+        }
+    }
+    store::commit(tx).await
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Event {
+    Raised,
+    /// The alert no longer holds its notification.
+    Released,
+    Cleared,
+}
+
+/// Whether a hold applies to the channel. It does not if the channel has chosen the alert's own
+/// kind of notification by name, such as `failover`.
+fn is_subject_to_hold(channel: &NotifierRow, kind: AlertKind) -> bool {
+    !matches!(channel.events, EventFilter::Only(_))
+        || kind.notification_kind() == NotificationKind::AlertRaised
 }
 
 /// Queues the notification that the alert was raised or cleared. If the alert is about a
 /// notification channel, that channel does not get it. Nor does a channel that was added later, as
 /// it has not got the alert.
-async fn notify(tx: &mut Tx, alert: &Alert, kind: NotificationKind, now: Time) -> Result<()> {
+async fn notify(tx: &mut Tx, alert: &Alert, event: Event, now: Time) -> Result<()> {
     let condition = &alert.condition;
-    let is_resolved = kind == NotificationKind::AlertCleared;
+    let is_resolved = event == Event::Cleared;
+    let kind = match is_resolved {
+        true => NotificationKind::AlertCleared,
+        false => condition.kind.notification_kind(),
+    };
     let alert_title = title(condition.kind);
     let (title, text) = match is_resolved {
         true => (
@@ -146,8 +203,12 @@ async fn notify(tx: &mut Tx, alert: &Alert, kind: NotificationKind, now: Time) -
     };
     let notice = notices::build_notification(&condition.project, draft, now);
     let is_receiver = |channel: &NotifierRow| {
-        let has_missed_alert = is_resolved && channel.created_at > alert.raised_at;
-        channel.id.as_str() != condition.object && !has_missed_alert
+        let has_missed_alert = event != Event::Raised && channel.created_at > alert.raised_at;
+        let is_its_turn = match is_subject_to_hold(channel, condition.kind) {
+            true => alert.hold.is_none(),
+            false => event != Event::Released,
+        };
+        channel.id.as_str() != condition.object && !has_missed_alert && is_its_turn
     };
     notices::post_to(tx, &notice, is_receiver).await
 }
@@ -156,7 +217,7 @@ async fn notify(tx: &mut Tx, alert: &Alert, kind: NotificationKind, now: Time) -
 async fn resolution_text(tx: &mut Tx, alert: &Alert, alert_title: &str) -> Result<String> {
     let name = &alert.condition.object_name;
     let since = alert.raised_at;
-    Ok(match alert.condition.kind {
+    let text = match alert.condition.kind {
         AlertKind::NodeDown | AlertKind::HostUnreachable
             if is_removed(tx, &alert.condition).await? =>
         {
@@ -165,6 +226,20 @@ async fn resolution_text(tx: &mut Tx, alert: &Alert, alert_title: &str) -> Resul
         AlertKind::NodeDown => format!("{name} is up again."),
         AlertKind::HostUnreachable => format!("Host {name} answers again."),
         _ => format!("The alert \"{alert_title}\" for {name}, raised at {since}, is resolved."),
+    };
+    if alert.condition.kind != AlertKind::HostUnreachable {
+        return Ok(text);
+    }
+    let hold = Some(Hold::CausedBy(alert.id.clone()));
+    let open = store::alerts::all_open(tx).await?;
+    Ok(match open.iter().filter(|other| other.hold == hold).count() {
+        0 => text,
+        count => format!(
+            "{text} Its loss has left {} open. You are notified of any that has not ended in {} \
+             minutes.",
+            pluralize(count, "alert"),
+            lost_host::RECOVERY_MINUTES
+        ),
     })
 }
 
@@ -210,7 +285,9 @@ pub async fn settle_where(
     let now = app.now();
     let mut tx = app.store.begin_write().await?;
     for condition in &to_raise {
-        raise(&mut tx, now, condition).await?;
+        let may_wait =
+            !app.agent.is_single_host() && lost_host::CONSEQUENCES.contains(&condition.kind);
+        raise_with_hold(&mut tx, now, condition, may_wait.then_some(Hold::Undecided)).await?;
     }
     for alert in &to_clear {
         clear(&mut tx, now, alert.condition.kind, &alert.condition.object).await?;

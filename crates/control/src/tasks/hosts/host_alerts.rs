@@ -1,9 +1,7 @@
-//! Alerts about hosts that do not answer, their clones, and nodes on them that belong to no
-//! cluster. This is a separate task because the checks for other alerts may wait for such a host.
+//! Alerts about the clones of hosts, and about nodes that belong to no cluster.
 
 use crate::{
     App,
-    plan::monitoring::{alert_delays::PendingAlerts, health},
     requests::restores::reconcile::RECOVERED_AT,
     services::{clusters::topology::cached_clusters, hosts, monitoring::alerts, people::projects},
 };
@@ -19,48 +17,6 @@ use std::{collections::HashSet, time::Duration};
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A clone is forgotten after this long without a report. It reports every 10 s while it runs.
 const CLONE_SECONDS: f64 = 45.0;
-
-/// Raises and clears the alerts about hosts that do not answer. `pending` tracks for how long each
-/// has been failing.
-pub(crate) async fn check_unreachable(app: &App, pending: &mut PendingAlerts) -> Result<()> {
-    pending.forget(app.now());
-    let active_alerts = app.active_alerts().await?;
-    let others = app.agent.joined_hosts();
-    let has_alert =
-        active_alerts.iter().any(|alert| alert.condition.kind == AlertKind::HostUnreachable);
-    if others.is_empty() && !has_alert {
-        return Ok(());
-    }
-    let cache = cached_clusters(app).await?;
-    let project = projects::resolve(app, projects::DEFAULT).await?.id;
-    let mut conditions = vec![];
-    for entry in others {
-        let key = entry.host.id_unless_first();
-        let observation = entry.last_seen;
-        // A host that answers matters only if there is an alert, or a wait for one, that it could
-        // end.
-        if observation.health_error.is_none() && pending.is_empty() && !has_alert {
-            continue;
-        }
-        let clusters_on_host: Vec<_> = cache
-            .not_deleting()
-            .filter(|topology| topology.nodes.iter().any(|node| node.host == key))
-            .map(|topology| &topology.cluster)
-            .collect();
-        let has_failed = observation.health_error.is_some();
-        let was_checked = has_failed || observation.answered_at.is_some();
-        let is_silent = was_checked.then_some(has_failed);
-        let heard = (is_silent, observation.answered_at);
-        conditions.extend(health::host_unreachable(
-            &entry.host,
-            heard,
-            &clusters_on_host,
-            &project,
-            (&active_alerts, &mut *pending, app.now()),
-        ));
-    }
-    alerts::settle(app, &[AlertKind::HostUnreachable], &conditions).await
-}
 
 /// Raises an alert for each host that has a clone: another machine that runs with a copy of its
 /// data directory.

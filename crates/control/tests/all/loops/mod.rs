@@ -25,7 +25,7 @@ mod history;
 mod host_tokens;
 mod last_writes;
 mod long_retention;
-mod machines;
+pub mod machines;
 mod maintenance_windows;
 mod masking;
 mod migrations;

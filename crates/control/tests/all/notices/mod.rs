@@ -5,6 +5,7 @@ mod alerts;
 mod engine_warnings;
 mod full_disk;
 mod health;
+mod lost_host;
 mod outbox;
 mod tasks;
 use mainstay_api_types as dto;

@@ -9,7 +9,7 @@ use mainstay_model::{ActionKind, text::pluralize};
 /// How many names a detail lists.
 const NAMES_SHOWN: usize = 5;
 
-pub(super) fn format_names(names: &[&str]) -> String {
+pub(crate) fn format_names(names: &[&str]) -> String {
     if names.len() <= NAMES_SHOWN {
         return names.join(", ");
     }

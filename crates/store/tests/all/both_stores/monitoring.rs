@@ -193,6 +193,7 @@ pub(super) async fn alert_queries(p: Place) {
         acknowledged_at: None,
         acknowledged_by: None,
         cleared_at: None,
+        hold: None,
     };
     let mut first = alert(AlertKind::BackupOverdue, at(0));
     let other = alert(AlertKind::DrillOverdue, at(1));
