@@ -57,6 +57,7 @@ const PLACES: Partial<Record<string, Place>> = {
   build_not_stored: { label: 'View storages', to: '/p/default/storages' },
   no_maintenance_window: MAINTENANCE,
   no_host_failover: NODES,
+  no_high_availability: HOSTS,
   replication_not_synchronous: NODES,
   limits_not_enforced: HOSTS,
   gateway_outdated: HOSTS,

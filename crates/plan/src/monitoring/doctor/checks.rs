@@ -225,6 +225,12 @@ pub const CHECKS: &[Check] = &[
         test: Test::Cluster(clusters::no_host_failover),
     },
     Check {
+        code: "no_high_availability",
+        title: "The loss of one host stops backups and alerts",
+        remedy: "Turn on high availability for the control plane.",
+        test: Test::Installation(installation::no_high_availability),
+    },
+    Check {
         code: "replication_not_synchronous",
         title: "A failover would lose the last writes",
         remedy: "Choose the mode sync, in which each write waits for a replica. To keep async, choose that mode.",

@@ -174,6 +174,8 @@ pub struct InstallationFacts {
     pub is_from_first_release: bool,
     /// The name of an off-site storage that lacks a build in use, and the reason.
     pub build_not_stored: Option<(String, String)>,
+    /// Whether there are enough hosts for a highly available control plane, and it has no standby.
+    pub lacks_high_availability: bool,
     /// The sentences of the alerts about stalled background tasks.
     pub stalled_tasks: Vec<String>,
 }

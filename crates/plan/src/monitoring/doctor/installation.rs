@@ -116,6 +116,13 @@ pub fn task_stalled(facts: &InstallationFacts) -> Option<Gap> {
     Some(Gap::new(detail).run("mainstay alert list"))
 }
 
+pub fn no_high_availability(facts: &InstallationFacts) -> Option<Gap> {
+    facts.lacks_high_availability.then(|| {
+        Gap::new("only the first host can run the control plane")
+            .advise(ActionKind::TurnHighAvailabilityOn.action())
+    })
+}
+
 pub fn no_heartbeat(facts: &InstallationFacts) -> Option<Gap> {
     (!facts.has_heartbeat).then(|| {
         Gap::new("no enabled channel gets heartbeats")

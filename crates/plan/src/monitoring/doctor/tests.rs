@@ -577,8 +577,9 @@ fn hosts() {
 
 #[test]
 fn the_installation() {
-    let cases: [Case<InstallationFacts>; 14] = [
+    let cases: [Case<InstallationFacts>; 15] = [
         (|_| {}, ""),
+        (|f| f.lacks_high_availability = true, "no_high_availability: control-plane ha on"),
         (|f| f.stalled_tasks = vec!["it hangs".into()], "task_stalled: alert list"),
         (
             |f| f.has_heartbeat = false,

@@ -94,6 +94,8 @@ pub(super) async fn gather(app: &App) -> Result<InstallationFacts> {
     let rehearsals_passed = reports.iter().map(|report| report.passed).collect();
     let mut stalls = app.active_alerts().await?;
     stalls.retain(|alert| alert.condition.kind == AlertKind::TaskStalled);
+    let joined = app.agent.joined_hosts();
+    let has_standby = joined.iter().any(|entry| entry.host.standby);
     Ok(InstallationFacts {
         // Without backups of itself, Mainstay needs no kit.
         kit: app.options.self_backup_dir.is_some().then_some(control_plane_kit_facts(app).await?),
@@ -106,6 +108,8 @@ pub(super) async fn gather(app: &App) -> Result<InstallationFacts> {
         storage_without_newer_backup: storage_without_newer_backup(app).await?,
         is_from_first_release,
         build_not_stored: stored_builds::first_problem(app).await?,
+        // With the first host, two others make three.
+        lacks_high_availability: joined.len() >= 2 && !has_standby,
         stalled_tasks: stalls.into_iter().map(|alert| alert.condition.sentence).collect(),
     })
 }
