@@ -176,7 +176,7 @@ fn remedies_for_unreachable_hosts(facts: &RemedyFacts) -> Vec<Remedy> {
             .nodes
             .iter()
             .filter(|node| node.silent_host.as_ref().is_some_and(|other| other.name == *name));
-        let is_covered = !host.has_other_clusters && host_nodes.all(NodeFacts::is_covered);
+        let is_covered = !host.has_other_data && host_nodes.all(NodeFacts::is_covered);
         let title = format!("Give up host {name} and all data on it");
         let removal = remedy(
             RemedyAction::RemoveHost,

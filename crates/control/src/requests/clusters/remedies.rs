@@ -358,10 +358,31 @@ async fn silent_host(app: &App, node: &Node) -> Result<Option<UnreachableHost>> 
     let Some(entry) = entry.filter(|entry| entry.last_seen.health_error.is_some()) else {
         return Ok(None);
     };
-    let is_neighbour = |other: &Node| other.host == node.host && other.cluster != node.cluster;
-    let has_other_clusters =
-        cached_clusters(app).await?.all().any(|topology| topology.nodes.iter().any(is_neighbour));
-    Ok(Some(UnreachableHost { name: entry.host.name, has_other_clusters }))
+    let has_other_data = has_other_data(app, node).await?;
+    Ok(Some(UnreachableHost { name: entry.host.name, has_other_data }))
+}
+
+/// Whether the node's host may have the only copy of writes of another cluster. Mainstay's own
+/// database answers, so it does not need that host.
+async fn has_other_data(app: &App, node: &Node) -> Result<bool> {
+    let cache = cached_clusters(app).await?;
+    for topology in cache.all() {
+        let cluster = &topology.cluster;
+        if cluster.id == node.cluster || cluster.is_system() {
+            continue;
+        }
+        for neighbour in topology.nodes.iter().filter(|other| other.host == node.host) {
+            // Only the engine knows that of a multi-primary cluster, and asking each takes too long.
+            if cluster.is_multi_primary() {
+                return Ok(true);
+            }
+            let coverage = destroy::coverage_from_last_probes(app, topology, neighbour).await;
+            if !matches!(coverage, Ok(Coverage::Covered | Coverage::GivenUp)) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// Returns the points that a restore could go back to: the end of the WAL archive if it is later

@@ -47,7 +47,8 @@ pub struct NodeFacts<'a> {
 
 pub struct UnreachableHost {
     pub name: String,
-    pub has_other_clusters: bool,
+    /// Whether it may have the only copy of writes of another cluster.
+    pub has_other_data: bool,
 }
 
 /// The operation that has the cluster's lock.

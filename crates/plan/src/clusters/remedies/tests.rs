@@ -84,7 +84,7 @@ impl Case {
                 Coverage::Covered
             },
             silent_host: (self.silent == Some(n))
-                .then(|| UnreachableHost { name: "h".into(), has_other_clusters: false }),
+                .then(|| UnreachableHost { name: "h".into(), has_other_data: false }),
             unhealthy_since: Some(at(100 - self.unhealthy_for)),
             last_position: Some((WalPosition::from_bytes("h", "", 9), at(0))),
         };
