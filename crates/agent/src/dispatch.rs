@@ -13,7 +13,7 @@ use mainstay_rpc::{
     CallStreams, IncomingCall, VerbHandler,
     verbs::{
         self, Verb,
-        peers::{JoinBarrier, ProvideBuild, SendPackage, UseRepository},
+        peers::{self, JoinBarrier, ProvideBuild, SendPackage, UseRepository},
     },
 };
 use std::pin::Pin;
@@ -66,6 +66,8 @@ impl Agent {
             | verbs::DetachNodeLocally::NAME
             | verbs::StartNodeLocally::NAME
             | verbs::StopNodeLocally::NAME => false,
+            // The agent of a former leader has the control plane's certificate.
+            verb if peers::HOST_TO_HOST.contains(&verb) || peers::ALL.contains(&verb) => false,
             verbs::ShowClaim::NAME => call.claim >= self.claims.highest.get(),
             _ => true,
         }

@@ -38,8 +38,6 @@ const SECOND_HOST_DELAY_SECONDS: u32 = 10;
 /// How long the message that resolves the alert waits, as a new control plane asks for the highest
 /// claim before it sends its own.
 const RESOLVE_DELAY_SECONDS: u32 = 5;
-const ADVICE: &str = "if the machine is lost, run `mainstay recover --control-plane` on a new one";
-const STANDBY_ADVICE: &str = "follow what that command says, as no standby has taken over";
 const PARTNER_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 const SEND_ATTEMPTS: u32 = 120;
@@ -175,12 +173,12 @@ impl Agent {
             // This aborts the messages about the previous state that were not sent yet.
             sending = JoinSet::new();
             let Some(watch) = watch else { continue };
-            let advice = if self.is_standby() { STANDBY_ADVICE } else { ADVICE };
-            let outage = is_alert_open.then_some((contact.silent_seconds, advice));
+            let outage = is_alert_open
+                .then(|| describe_outage(&watch, contact.silent_seconds, self.is_standby()));
             for channel in &watch.channels {
                 if is_alert_open || channel.wants_resolved {
                     let notification =
-                        build_notification(&watch, channel, outage, successor, clock());
+                        build_notification(&watch, channel, outage.as_deref(), successor, clock());
                     sending.spawn(send_with_retries(
                         notifiers.clone(),
                         channel.clone(),
@@ -196,6 +194,13 @@ impl Agent {
     async fn should_alert(&self, watch: Option<&FirstHostWatch>, contact: LastContact) -> bool {
         // Nobody can call a machine that lacks its host's address.
         let Some(watch) = watch.filter(|_| self.missing_address().is_none()) else { return false };
+        // This comes before any call: seconds are not counted while one waits for a lost host.
+        let is_second = matches!(watch.partner, Some((_, true)));
+        if is_second
+            && contact.silent_seconds < self.alert_after_seconds() + SECOND_HOST_DELAY_SECONDS
+        {
+            return false;
+        }
         // A host that was removed while it was away is no longer called, and the first host refuses
         // it.
         if let Some(first_host) = self.first_host.get()
@@ -207,12 +212,7 @@ impl Agent {
             let _ = blocking(move || remove_file(&file)).await;
             return false;
         }
-        let Some((partner, partner_sends_first)) = &watch.partner else { return true };
-        if *partner_sends_first
-            && contact.silent_seconds < self.alert_after_seconds() + SECOND_HOST_DELAY_SECONDS
-        {
-            return false;
-        }
+        let Some((partner, _)) = &watch.partner else { return true };
         let Some(partner) = self.failover.peers.lock().get(partner).cloned() else { return true };
         let answer = timeout(PARTNER_TIMEOUT, partner.call(&IsFirstHostAlertHandled {})).await;
         let is_handled_by_partner = matches!(answer, Ok(Ok(true)));
@@ -220,25 +220,41 @@ impl Agent {
     }
 }
 
-/// Builds the alert from the seconds of silence and the advice in `outage`, or else the message
-/// that resolves it. `successor` is the machine of a control plane that has replaced the silent
-/// one.
+fn describe_outage(
+    FirstHostWatch { first: first_host, own: this_host, .. }: &FirstHostWatch,
+    seconds: u32,
+    is_standby: bool,
+) -> String {
+    if is_standby {
+        return format!(
+            "standby {this_host} has seen no host run the control plane for {seconds} seconds; the \
+             last one was {first_host}. There are no backups, no WAL archiving and no other alerts. \
+             Run `mainstay status` on host {this_host}, and follow its advice"
+        );
+    }
+    format!(
+        "host {this_host} has not heard from Mainstay on the first host, {first_host}, for {seconds} \
+         seconds. If that host is down, there are no backups, no WAL archiving and no other alerts \
+         until it is back. Clusters with automatic failover go on; `mainstay status` on host \
+         {this_host} shows their primaries. Start Mainstay on {first_host}, or if the machine is \
+         lost, run `mainstay recover --control-plane` on a new one"
+    )
+}
+
+/// Builds the alert with the text in `outage`, or else the message that resolves it. `successor` is
+/// the machine of a control plane that has replaced the silent one.
 fn build_notification(
     FirstHostWatch { first: first_host, own: this_host, .. }: &FirstHostWatch,
     channel: &WatchChannel,
-    outage: Option<(u32, &str)>,
+    outage: Option<&str>,
     successor: Option<&str>,
     at: Time,
 ) -> Notification {
     let (kind, title, text) = match outage {
-        Some((seconds, advice)) => (
+        Some(text) => (
             NotificationKind::AlertRaised,
             format!("{first_host}: first host unreachable"),
-            format!(
-                "host {this_host} has not heard from Mainstay on the first host, {first_host}, for {seconds} seconds. If that host is down, there \
-                 are no backups, no WAL archiving and no other alerts until it is back. Clusters with automatic failover go on; `mainstay \
-                 status` on host {this_host} shows their primaries. Start Mainstay on {first_host}, or {advice}"
-            ),
+            text.into(),
         ),
         None => (
             NotificationKind::AlertCleared,

@@ -130,8 +130,8 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.with_state("high_availability", Duration::from_secs(2), |app, state| {
         Box::pin(hosts::high_availability::all(app, state))
     });
-    tasks.every("watchers", Duration::from_secs(2), |app| async move {
-        hosts::first_host::appoint_watchers(&app).await
+    tasks.with_state("watchers", Duration::from_secs(2), |app, own_watch| {
+        Box::pin(hosts::first_host::appoint_watchers(app, own_watch))
     });
     tasks.every("resume_stuck", Duration::from_secs(5), |app| async move {
         resume_stuck::all(&app).await

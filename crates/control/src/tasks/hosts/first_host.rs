@@ -28,8 +28,11 @@ const MAX_CLUSTERS_NAMED: usize = 20;
 
 /// Chooses up to `WATCHERS` hosts that report the loss of the first host, and sends them the
 /// notification channels. All other hosts are told to stop watching. Without a channel, no host
-/// watches.
-pub async fn appoint_watchers(app: &App) -> Result<()> {
+/// watches. `own_watch` is what this host's agent was last sent.
+pub(crate) async fn appoint_watchers(
+    app: &App,
+    own_watch: &mut Option<Option<FirstHostWatch>>,
+) -> Result<()> {
     let mut candidates = app.agent.joined_hosts();
     candidates.retain(|entry| {
         entry.last_seen.health_error.is_none()
@@ -65,7 +68,20 @@ pub async fn appoint_watchers(app: &App) -> Result<()> {
         .iter()
         .enumerate()
         .map(|(rank, entry)| send_watch(app, entry, watch((rank, entry))));
-    futures::future::join_all(sends).await.into_iter().collect()
+    let sent = futures::future::join_all(sends).await;
+    // A leader that loses its database goes on as a standby, and may be the only host that is left.
+    let partner = watchers.first().filter(|_| app.options.standby_secret.is_some());
+    let watch = partner.map(|partner| FirstHostWatch {
+        first: first.clone(),
+        own: first.clone(),
+        partner: Some((partner.host.id.clone(), true)),
+        channels: channels.clone(),
+    });
+    if own_watch.as_ref() != Some(&watch) {
+        app.agent.call(&SetFirstHostWatch { watch: watch.clone() }).await?;
+        *own_watch = Some(watch);
+    }
+    sent.into_iter().collect()
 }
 
 async fn send_watch(app: &App, entry: &HostEntry, watch: Option<FirstHostWatch>) -> Result<()> {
