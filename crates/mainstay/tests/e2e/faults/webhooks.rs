@@ -101,6 +101,11 @@ impl Receiver {
             .count()
     }
 
+    /// Returns the bodies of all messages.
+    pub fn messages(&self) -> Vec<Value> {
+        self.received.lock().unwrap().iter().map(Request::json).collect()
+    }
+
     /// Waits until `count` messages of the event have come, and returns their delivery ids.
     fn wait_for_events(&self, event: &str, count: usize) -> Vec<String> {
         until(&format!("{count} of {event} arrive"), || {

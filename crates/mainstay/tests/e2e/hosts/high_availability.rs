@@ -1,5 +1,7 @@
 //! The control plane with its database in a cluster on its own hosts, which are lost.
 
+mod messages;
+
 use crate::support::{
     CommandOutput, binary, decode_output,
     durability::{CheckedLoad, start_fleet, wait_for_candidates},
