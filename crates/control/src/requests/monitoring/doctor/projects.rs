@@ -14,6 +14,7 @@ use crate::{
     services::{
         backups::offsite,
         restores::{kits, recovery_keys},
+        storages::LOCAL_STORAGE_NAME,
     },
 };
 use mainstay_drivers::notifier::NotificationChannel;
@@ -102,7 +103,12 @@ pub(super) async fn kit_facts(
     rows: &[StorageRow],
 ) -> Result<KitFacts> {
     let mut storages = vec![];
-    for row in rows.iter().filter(|row| location::accepts_new_backups(row)) {
+    // A recovery or a rescue creates a new `local`, which a kit does not need: it is lost with the
+    // machine, and has no login.
+    let is_needed = |row: &&StorageRow| {
+        location::accepts_new_backups(row) && row.name.as_str() != LOCAL_STORAGE_NAME
+    };
+    for row in rows.iter().filter(is_needed) {
         storages.push((row.name.to_string(), kits::changed_at(conn, row, rows).await?));
     }
     Ok(KitFacts { saved_at, storages })
