@@ -135,10 +135,14 @@ pub struct ControlOptions {
     /// The certificate of the installation's CA in PEM format. Clients use it to verify the
     /// clusters' endpoints.
     pub ca_certificate: Option<String>,
-    /// The directory of the built-in backup storage `local`.
+    /// The directory of the built-in backup storage `local`, if this host has that storage.
     pub default_storage: std::path::PathBuf,
-    /// Whether that directory is on another host, as it is while a standby leads.
-    pub is_default_storage_elsewhere: bool,
+    /// The host that had that storage when Mainstay's database moved to PostgreSQL. `None` while
+    /// the database is in a file.
+    pub default_storage_host: Option<mainstay_model::HostId>,
+    /// The directory that contains `local`, and the name of its host, while another host leads. The
+    /// control plane sets it, and the agent beside it refuses the storages there.
+    pub other_host_dir: Arc<parking_lot::Mutex<Option<(std::path::PathBuf, String)>>>,
     /// The file with the operator's size plans for new clusters. Without it, there are only the
     /// default plans.
     pub plans_file: Option<std::path::PathBuf>,
@@ -189,7 +193,8 @@ impl Default for ControlOptions {
             storage_roots: vec![],
             external_etcd: None,
             standby_secret: None,
-            is_default_storage_elsewhere: false,
+            default_storage_host: None,
+            other_host_dir: Arc::default(),
         }
     }
 }

@@ -5,7 +5,10 @@ use crate::{
     ops::{self, listener::ClusterListener},
     plan::monitoring::metrics::RECENT_SECONDS,
     requests::{people::projects, storages},
-    services::{backups::histories, hosts, journal::StoreDatabase, people::earlier_credentials},
+    services::{
+        backups::histories, hosts, journal::StoreDatabase, people::earlier_credentials,
+        storages::local,
+    },
 };
 use mainstay_model::Result;
 use mainstay_operations::{Journal, OperationRunner};
@@ -26,6 +29,7 @@ impl App {
         let app = Arc::new(App::new(parts, runner.clone()));
         runner.set_app(Arc::downgrade(&app));
         projects::ensure_default(&app).await?;
+        local::locate(&app).await?;
         storages::ensure_default(&app).await?;
         hosts::ensure_first(&app).await?;
         let mut tx = app.store.begin_write().await?;

@@ -63,6 +63,9 @@ use std::{
 /// The kinds of storage that every agent supports. `borg` is added if Borg is installed.
 pub const KINDS: &[&str] = &["local", "s3", "sftp", "snapshot"];
 
+/// A directory that is on another host, with the name of that host. It can change at any time.
+pub type OtherHostDir = Arc<Mutex<Option<(PathBuf, String)>>>;
+
 /// Returns the error for a kind of storage that this agent does not support.
 fn unknown_kind_error(location: &StorageLocation) -> Error {
     Error::invalid(
@@ -100,7 +103,7 @@ pub struct OpenStorages {
     state_dir: Option<PathBuf>,
     clock: Clock,
     /// A directory of another host, and that host's name.
-    other_host_dir: Option<(PathBuf, String)>,
+    other_host_dir: OtherHostDir,
     read_only: Option<ReadOnly>,
 }
 
@@ -138,7 +141,7 @@ impl OpenStorages {
             sftp_clients: Mutex::default(),
             limiters: RateLimiters::default(),
             multipart_journals: None,
-            other_host_dir: None,
+            other_host_dir: Arc::default(),
             read_only: None,
             owner: Mutex::default(),
             borg: None,
@@ -200,7 +203,7 @@ impl OpenStorages {
 
     /// Storages below this directory are on the host of that name, even if this host has a
     /// directory with the same path.
-    pub fn with_other_host_dir(self, dir_and_host: Option<(PathBuf, String)>) -> Self {
+    pub fn with_other_host_dir(self, dir_and_host: OtherHostDir) -> Self {
         OpenStorages { other_host_dir: dir_and_host, ..self }
     }
 
@@ -212,15 +215,17 @@ impl OpenStorages {
 
     /// Fails if the storage is a directory on another host.
     fn require_on_this_host(&self, spec: &StorageSpec) -> Result<()> {
-        let Some((other_dir, host)) = &self.other_host_dir else { return Ok(()) };
-        if !spec.place.directory().is_some_and(|path| path.starts_with(other_dir)) {
+        let Some((other_dir, host)) = self.other_host_dir.lock().clone() else { return Ok(()) };
+        if !spec.place.directory().is_some_and(|path| path.starts_with(&other_dir)) {
             return Ok(());
         }
+        let retire = ActionKind::RetireStorage.target(&spec.name);
         let message = format!(
-            "storage {} is on host {host}, which is not the first host now; use a storage that all hosts reach",
+            "storage {} is on host {host}, which is not the first host now; use a storage that all hosts reach, and give this one up with \
+             {retire}",
             spec.name
         );
-        Err(Error::unavailable(ErrorCode::StorageElsewhere, message))
+        Err(Error::unavailable(ErrorCode::StorageElsewhere, message).with_action(retire))
     }
 
     /// Fails if the storage is known to hold backups but has no repository, usually because its

@@ -27,7 +27,7 @@ use crate::{
     services::{
         backups::{cover::cover_with_first_offsite, damage, own_history, self_backup},
         people::projects,
-        storages::{self, CREDENTIALS_SECRET, LOCAL_STORAGE_NAME, comparison, undeletable},
+        storages::{self, CREDENTIALS_SECRET, LOCAL_STORAGE_NAME, comparison, local, undeletable},
     },
 };
 use mainstay_api_types as dto;
@@ -81,9 +81,9 @@ pub(crate) async fn ensure_default(app: &App) -> Result<()> {
 /// Returns the directory of the project's storage `local`. Each project has its own, so that its
 /// owners do not see the clusters of other projects.
 fn local_path(app: &App, project: &Project) -> std::path::PathBuf {
-    let path = &app.options.default_storage;
+    let path = local::directory(app);
     match project.name.as_str() {
-        projects::DEFAULT => path.clone(),
+        projects::DEFAULT => path,
         _ => path.with_file_name(format!("local-{}", project.id)),
     }
 }
@@ -327,9 +327,7 @@ pub(crate) async fn add_edition(
 fn with_default_path(app: &App, place: StorageLocation, name: &Name) -> StorageLocation {
     match place {
         StorageLocation::Reflink { path } if path.as_os_str().is_empty() => {
-            StorageLocation::Reflink {
-                path: app.options.default_storage.with_file_name(name.as_str()),
-            }
+            StorageLocation::Reflink { path: local::directory(app).with_file_name(name.as_str()) }
         }
         other => other,
     }

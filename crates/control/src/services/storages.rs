@@ -5,6 +5,7 @@
 //! counts these generations from 1, and `place` is the storage's location, such as a bucket.
 
 pub(crate) mod comparison;
+pub(crate) mod local;
 pub mod read_budget;
 pub mod repositories;
 pub(crate) mod retire;
@@ -17,6 +18,7 @@ use mainstay_drivers::storage::{StorageLocation, StorageSpec};
 use mainstay_model::{
     Error, ErrorCode, Name, ProjectId, Result, StorageId, storage_limits::StorageLimits,
 };
+use mainstay_operations::Tx;
 use mainstay_store as store;
 use mainstay_store::{Store, storages::StorageRow};
 
@@ -59,8 +61,7 @@ pub async fn spec_with_credentials(store: &Store, row: &StorageRow) -> Result<St
     let mut conn = store.read().await?;
     let secret =
         store::secrets::get(&mut conn, store.sealer(), row.id.as_str(), CREDENTIALS_SECRET).await?;
-    let holds_backups = store::backups::are_expected_in(&mut conn, &row.id).await?
-        || !store::wal::clusters_in(&mut conn, &row.id).await?.is_empty();
+    let holds_backups = holds_backups(&mut conn, &row.id).await?;
     Ok(StorageSpec {
         id: row.id.clone(),
         name: row.name.to_string(),
@@ -70,6 +71,12 @@ pub async fn spec_with_credentials(store: &Store, row: &StorageRow) -> Result<St
         edition: row.edition,
         holds_backups,
     })
+}
+
+/// Whether the storage should have backups or WAL of a cluster.
+pub(crate) async fn holds_backups(conn: &mut Tx, storage: &StorageId) -> Result<bool> {
+    Ok(store::backups::are_expected_in(conn, storage).await?
+        || !store::wal::clusters_in(conn, storage).await?.is_empty())
 }
 
 pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result<StorageRow> {

@@ -45,16 +45,9 @@ pub(super) async fn open_app(
         wal_spool_bytes: config.log_spool_bytes,
         own_addresses: vec![listen],
         protects_by_default: config.protects_by_default,
-        // The storage `local` stays in the data directory of the host that created it, also while a
-        // standby leads.
-        default_storage: local_storage(
-            &control_plane
-                .and_then(ControlPlaneConfig::remote_origin)
-                .map_or(data_dir.into(), |(dir, _)| dir),
-        ),
-        is_default_storage_elsewhere: control_plane
-            .and_then(ControlPlaneConfig::remote_origin)
-            .is_some(),
+        default_storage: local_storage(data_dir),
+        default_storage_host: control_plane.and_then(ControlPlaneConfig::default_storage_host),
+        other_host_dir: served_agent.other_host_dir.clone(),
         plans_file: Some(data_dir.join(plans_file::NAME)),
         self_backup_dir: Some(data_dir.join(mainstay_agent::SELF_BACKUP_DIR)),
         copy_retry_seconds: config.copy_again_after.into(),

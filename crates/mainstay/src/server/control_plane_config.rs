@@ -3,8 +3,8 @@
 //!
 //! The *origin* is the host on which `mainstay up --store-file` or `control-plane ha on` created
 //! these settings. Its flags also apply while a standby leads. If the database returns to a SQLite
-//! file on another host, that host keeps the settings, as it has neither the origin's flags nor its
-//! key file. The *system cluster* is the cluster that `ha on` creates for the database.
+//! file on another host, that host keeps the settings, as it lacks the origin's key file, and its
+//! own flags change them. The *system cluster* is the cluster that `ha on` creates for the database.
 
 use super::{config::Config, data_dir, membership, now, tls};
 use mainstay_agent::{DATABASE_FILE, STANDBY_FILE};
@@ -24,9 +24,12 @@ use mainstay_store::{
 };
 use serde::{Deserialize, Serialize};
 use std::{
-    net::SocketAddr,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
 };
+
+/// The default of `--listen`.
+const DEFAULT_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8420);
 
 #[derive(Debug, Clone)]
 pub struct ControlPlaneConfig {
@@ -43,17 +46,17 @@ pub struct SharedConfig {
     /// The system cluster, if the database is there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterId>,
-    /// The host that has the storage `local` in place of the origin, with its data directory and
-    /// its name.
+    /// The host that last had the database in its file, if that is not the origin, with its data
+    /// directory and its name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     home: Option<(HostId, (PathBuf, String))>,
     /// The key of the store's secrets, in hexadecimal.
     key: Secret,
     /// The CA's certificate and its key, in PEM.
     ca: [Secret; 2],
-    /// The host that was given the flags below. It has the storage `local`, in its data directory.
+    /// The host that was given the flags below.
     origin: HostId,
-    /// The origin's data directory and its name.
+    /// The origin's data directory and its name, which standbys of earlier versions read.
     origin_dir: (PathBuf, String),
     listen: SocketAddr,
     public_url: Option<String>,
@@ -139,6 +142,10 @@ impl ControlPlaneConfig {
                 copy_to_postgres(config, data_dir, &url, Some(&saved)).await?;
                 saved.with_database(Some(url), None)?
             }
+            // The host with the database's file has taken the origin's place.
+            (Some(saved), None) if saved.shared.url.is_none() && !config.is_agent => {
+                saved.with_given_flags(config)?
+            }
             // A standby keeps the origin's settings. Its own flags can change only the URL.
             (Some(control_plane), None) if !control_plane.uses_own_flags(config) => {
                 control_plane.put_file_aside(data_dir)?;
@@ -206,6 +213,29 @@ impl ControlPlaneConfig {
         self.with_database(None, None)
     }
 
+    /// Returns the configuration with the flags that differ from their defaults. The others stay
+    /// as the origin had them, because a joined host's service is started without flags.
+    fn with_given_flags(mut self, config: &Config) -> Result<ControlPlaneConfig> {
+        fn replace<T: PartialEq>(saved: &mut T, given: T, default: T) {
+            if given != default {
+                *saved = given;
+            }
+        }
+        let given = config.clone();
+        let default = Config::local(PathBuf::new(), vec![]);
+        let shared = &mut self.shared;
+        replace(&mut shared.listen, given.listen, DEFAULT_LISTEN);
+        replace(&mut shared.public_url, given.public_url, None);
+        replace(&mut shared.shared_address, given.shared_address, default.shared_address);
+        replace(&mut shared.log_spool_bytes, given.log_spool_bytes, default.log_spool_bytes);
+        replace(&mut shared.copy_again_after, given.copy_again_after, default.copy_again_after);
+        replace(&mut shared.storage_roots, given.storage_roots, vec![]);
+        shared.acme = given.acme.or(shared.acme.take());
+        shared.etcd = given.etcd.or(shared.etcd.take());
+        shared.has_endpoint_address |= given.endpoint_address.is_some();
+        self.with_database(None, None)
+    }
+
     /// Builds the first configuration of an installation, whose database is still in its file.
     pub fn for_first_host(
         config: &Config,
@@ -268,12 +298,11 @@ impl ControlPlaneConfig {
         ControlPlaneConfig { own, shared }.with_database(None, None)
     }
 
-    /// Returns the data directory and the name of the host with the storage `local`, if that is
-    /// another one.
-    pub fn remote_origin(&self) -> Option<(PathBuf, String)> {
-        let origin = (self.shared.origin.clone(), self.shared.origin_dir.clone());
-        let (host, dir) = self.shared.home.clone().unwrap_or(origin);
-        (host != self.own.host).then_some(dir)
+    /// Returns the host that had the storage `local` when the database moved to PostgreSQL, or
+    /// `None` if the database is in this host's file.
+    pub fn default_storage_host(&self) -> Option<HostId> {
+        let SharedConfig { url, home, origin, .. } = &self.shared;
+        url.as_ref().map(|_| home.as_ref().map_or(origin, |(host, _)| host).clone())
     }
 
     /// Whether this process's flags apply in place of the shared ones, which is so for `mainstay

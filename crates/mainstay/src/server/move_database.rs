@@ -75,11 +75,9 @@ async fn copy<'a>(
             data_dir::write_secret(&term_file(data_dir), term.to_string().as_bytes())?;
             Ok((copied?, control_plane.with_database(Some(url), Some(cluster))?))
         }
-        Move::ToFile { is_home } => {
+        Move::ToFile => {
             let file = NewFile::create(data_dir, control_plane.sealer()?).await?;
-            // If the host that had the file was removed, the storage `local` moves here too.
-            let new_local = (!is_home).then(|| data_dir::local_storage(data_dir));
-            let copied = database::copy_to_file(app, &file.store, new_local.as_deref()).await?;
+            let copied = database::copy_to_file(app, &file.store).await?;
             file.publish().await?;
             Ok((copied, control_plane.with_database_in_file(data_dir)?))
         }

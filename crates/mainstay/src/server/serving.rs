@@ -11,7 +11,7 @@ use super::{
 use mainstay_agent::{Agent, Gateway, GatewayProcesses, RemoteStorages};
 use mainstay_drivers::{claims::StorageClaims, storage::Storages};
 use mainstay_model::Result;
-use mainstay_storages::claim_guard::ClaimGuard;
+use mainstay_storages::{OtherHostDir, claim_guard::ClaimGuard};
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
@@ -26,6 +26,8 @@ pub(crate) struct ServedAgent {
     /// The claims in storages: marker files that say which control plane may use them. `None` on a
     /// joined host, which uses no storage itself.
     pub(super) claims: Option<Arc<dyn StorageClaims>>,
+    /// The control plane says here which storages are on another host.
+    pub(super) other_host_dir: OtherHostDir,
     stop: CancellationToken,
     task: JoinHandle<()>,
 }
@@ -82,8 +84,8 @@ pub(super) async fn serve_agent_with(
         .with_read_only(config.read_only.clone())
         .with_borg(borg)
         .with_nodes_dir(data_dir.join("nodes"));
-    let local_storages = local_storages
-        .with_other_host_dir(control_plane.and_then(ControlPlaneConfig::remote_origin));
+    let other_host_dir = OtherHostDir::default();
+    let local_storages = local_storages.with_other_host_dir(other_host_dir.clone());
     let (storages, claims): (Arc<dyn Storages>, Option<Arc<dyn StorageClaims>>) = match &first {
         None => {
             let guard = Arc::new(ClaimGuard::new(
@@ -136,7 +138,7 @@ pub(super) async fn serve_agent_with(
             std::process::exit(1);
         }
     });
-    Ok(ServedAgent { socket, agent, claims, stop, task })
+    Ok(ServedAgent { socket, agent, claims, other_host_dir, stop, task })
 }
 
 fn start_failover(agent: &Arc<Agent>, stop: &CancellationToken) {

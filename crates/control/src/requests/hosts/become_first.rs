@@ -7,6 +7,7 @@
 use crate::services::{
     hosts::{claims, system_cluster},
     journal,
+    storages::local,
 };
 use mainstay_model::{
     Error, HostId, Result, Time,
@@ -52,6 +53,7 @@ pub async fn copy_to_shared_store(
     journal::transfer(file, shared).await?;
     let mut tx = shared.begin_write().await?;
     system_cluster::give_up(&mut tx).await?;
+    local::forget_host(&mut tx).await?;
     store::hosts::put(&mut tx, &first).await?;
     store::commit(tx).await.map(|()| first)
 }
@@ -78,14 +80,11 @@ pub async fn become_first(
             certificate_until: now,
         };
         move_endpoints(&mut tx, &new).await?;
-        // This host may not reach what the other one did. Storages without a check are checked at
-        // once.
-        for storage in store::storages::all(&mut tx).await? {
-            store::storages::update(
-                &mut tx,
-                &store::storages::StorageRow { last_check: None, ..storage },
-            )
-            .await?;
+        // This host may not reach what the other one did, so all storages are checked at once. A
+        // failed check counts until then, or its alert would be resolved for no reason.
+        for mut storage in store::storages::all(&mut tx).await? {
+            storage.last_check.take_if(|check| check.ok);
+            store::storages::update(&mut tx, &storage).await?;
         }
         store::kv::put(&mut tx, claims::MOVED_AT_KEY, &now.to_string()).await?;
         store::audit::append(&mut tx, &audit_entry(&old, &new, now)).await?;

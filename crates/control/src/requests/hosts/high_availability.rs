@@ -55,7 +55,7 @@ pub async fn change_high_availability(
     Ok(Reply::data(show_high_availability(call).await?)?.warn(warnings))
 }
 
-/// Has the database moved back to a file, on the host that had it unless that was removed.
+/// Has the database moved back to a file, on the host that has the storage `local`.
 async fn turn_off(app: &App) -> Result<()> {
     let Some(record) = system_cluster::load(app).await? else {
         return turn_on::require_database_in_file(app);

@@ -8,12 +8,12 @@ use crate::{
     },
     services::{
         backups::{own_history, self_backup},
-        storages::{LOCAL_STORAGE_NAME, retire},
+        storages::{LOCAL_STORAGE_NAME, local, retire},
     },
 };
 use mainstay_api_types as dto;
 use mainstay_model::{
-    Error, ErrorCode, Result,
+    Error, ErrorCode, Message, Result,
     backup::{Backup, BackupStatus},
     text::pluralize,
 };
@@ -23,8 +23,37 @@ use std::collections::BTreeSet;
 
 pub async fn retire_storage(call: Call, id: String, request: dto::Confirm) -> Result<Plan> {
     let row = lookup::find(&call, &id).await?;
+    if row.name.as_str() == LOCAL_STORAGE_NAME
+        && let Some(host) = local::other_host(&call.app, &row)
+    {
+        return move_local(call, host, request).await;
+    }
     let preview = call.preview(preview_losses(&call.app, &row)).await?;
     Ok(Plan::new(preview, async move { run(&call.app, &row, request.confirm.as_deref()).await }))
+}
+
+/// Gives up the storage `local` on `host`, which does not lead, and begins it empty on this host.
+async fn move_local(call: Call, host: String, request: dto::Confirm) -> Result<Plan> {
+    if !call.actor.administrator {
+        let why = "only an administrator can retire the storage local, as all projects lose theirs";
+        return Err(Error::forbidden(why));
+    }
+    let loss = local::describe_loss(&mut *call.app.store.read().await?, &host).await?;
+    let preview = Preview::new("the storage local of every project will move to the leading host");
+    let effect = async move {
+        let app = &*call.app;
+        app::require_confirmation(request.confirm.as_deref(), LOCAL_STORAGE_NAME)?;
+        let mut tx = app.store.begin_write().await?;
+        // Another request may have moved the storage, which may have new backups since.
+        if app.options.other_host_dir.lock().is_none() {
+            return Ok(());
+        }
+        local::move_here(app, &mut tx, &host).await?;
+        store::commit(tx).await?;
+        local::note_moved(app);
+        Ok(())
+    };
+    Ok(Plan::new(preview, effect).warn([Message::from(loss)]))
 }
 
 /// Says what is lost with the storage. Fails if it cannot be retired now.

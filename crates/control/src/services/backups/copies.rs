@@ -105,8 +105,7 @@ async fn usual_storages(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageR
 }
 
 /// The storages to try for a backup that an operation needs: the usual ones, then `local`. While a
-/// standby control plane leads (`is_default_storage_elsewhere`), the directories of the first host
-/// are out of reach, so the off-site storages come first.
+/// host leads that does not have `local`, the off-site storages come first.
 pub(crate) async fn preferred_storages(app: &App, cluster: &ClusterId) -> Result<Vec<StorageRow>> {
     let mut conn = app.store.read().await?;
     let cluster = store::clusters::get(&mut conn, cluster).await?;
@@ -116,7 +115,7 @@ pub(crate) async fn preferred_storages(app: &App, cluster: &ClusterId) -> Result
     if rows.iter().all(|row| row.id != local.id) {
         rows.push(local);
     }
-    if app.options.is_default_storage_elsewhere {
+    if app.options.other_host_dir.lock().is_some() {
         rows.sort_by_key(|row| !location::is_offsite(row));
     }
     Ok(rows)

@@ -10,6 +10,7 @@ use crate::{
             self_backup::{self, SelfBackupStatus},
         },
         restores::kits,
+        storages::local,
     },
 };
 use mainstay_model::{OperationId, Result, Time};
@@ -136,7 +137,7 @@ pub(crate) async fn last_urgent_change(app: &App) -> Result<Option<Time>> {
 /// Returns the storages that get new copies.
 pub(crate) async fn target_storages(app: &App) -> Result<Vec<StorageRow>> {
     let mut rows = self_backup::all_storages(app).await?;
-    rows.retain(location::accepts_new_backups);
+    rows.retain(|row| location::accepts_new_backups(row) && local::other_host(app, row).is_none());
     Ok(rows)
 }
 

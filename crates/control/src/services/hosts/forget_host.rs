@@ -2,7 +2,7 @@
 
 use crate::{
     App,
-    services::{hosts::tunnels, nodes::leaders},
+    services::{hosts::tunnels, nodes::leaders, storages::local},
 };
 use mainstay_model::{Error, ErrorCode, Result, fleet::Host, node::Node};
 use mainstay_store as store;
@@ -11,7 +11,8 @@ use mainstay_store as store;
 const CERTIFICATE_DAYS: i64 = 91;
 
 /// Removes the host's row. Fails if the host has nodes, unless `may_have_nodes`. Those become nodes
-/// without data on `replacement`, or else on the first host.
+/// without data on `replacement`, or else on the first host. The storage `local` moves to the first
+/// host too, if this host has it.
 pub(crate) async fn forget(
     app: &App,
     host: &Host,
@@ -69,8 +70,15 @@ pub(crate) async fn forget(
         );
     };
     leaders::change_in(&mut tx, record_removal).await?;
+    let has_storages = local::host(app, &mut tx).await?.as_ref() == Some(&host.id);
+    if has_storages {
+        local::move_here(app, &mut tx, &host.name).await?;
+    }
     store::hosts::delete(&mut tx, &host.id).await?;
     store::commit(tx).await?;
+    if has_storages {
+        local::note_moved(app);
+    }
     app.agent.remove_host(&host.id);
     tunnels::update(app).await.map(drop)
 }

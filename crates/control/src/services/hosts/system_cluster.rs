@@ -34,7 +34,7 @@ pub(crate) enum Phase {
 pub(crate) struct SystemCluster {
     pub cluster: ClusterId,
     pub phase: Phase,
-    /// The host that had the file. It has the storage `local`, and gets the file back.
+    /// The host that has the storage `local`, and gets the file back.
     pub home: HostId,
     /// The operation that creates the cluster.
     pub creation: OperationId,

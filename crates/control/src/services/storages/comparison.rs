@@ -83,6 +83,14 @@ pub(crate) async fn make_due(tx: &mut Tx, storage: &StorageId) -> Result<()> {
     store::kv::delete(tx, &times_key(storage)).await
 }
 
+/// Forgets all that comparisons have found in the storage.
+pub(crate) async fn forget(tx: &mut Tx, storage: &StorageId) -> Result<()> {
+    for key in store::kv::keys(tx, &format!("{KEY_PREFIX}{storage}/")).await? {
+        store::kv::delete(tx, &key).await?;
+    }
+    Ok(())
+}
+
 /// Records that the storage was compared now, and is due again in `seconds`.
 pub(crate) async fn set_next(app: &App, storage: &StorageId, seconds: i64) -> Result<()> {
     let times = ComparisonTimes { at: app.now(), next_at: app.now().plus_seconds(seconds) };

@@ -6,7 +6,10 @@ use crate::services::{
     restores::kits,
     storages::traffic,
 };
-use mainstay_model::{Result, StorageId, backup::Backup};
+use mainstay_model::{
+    Result, StorageId,
+    backup::{Backup, BackupStatus},
+};
 use mainstay_operations::Tx;
 use mainstay_store::{self as store, Paging, backups::BackupFilter, storages::StorageRow};
 
@@ -29,7 +32,23 @@ pub(crate) async fn backups_in(conn: &mut Tx, row: &StorageRow) -> Result<Vec<Ba
 
 /// Forgets the storage's copies and its WAL. A backup without another copy is forgotten too.
 pub(crate) async fn forget_contents(tx: &mut Tx, row: &StorageRow) -> Result<()> {
-    for mut backup in backups_in(tx, row).await? {
+    let backups = backups_in(tx, row).await?;
+    forget(tx, row, backups).await
+}
+
+/// Like [`forget_contents`], for a storage that stays in use. A copy that a running backup has yet
+/// to store is left to that backup.
+pub(crate) async fn forget_finished_contents(tx: &mut Tx, row: &StorageRow) -> Result<()> {
+    let mut backups = backups_in(tx, row).await?;
+    backups.retain(|backup| {
+        let is_stored = backup.copies.iter().any(|c| c.storage == row.id && c.snapshot.is_some());
+        is_stored || backup.copies.iter().all(|copy| copy.status != BackupStatus::Running)
+    });
+    forget(tx, row, backups).await
+}
+
+async fn forget(tx: &mut Tx, row: &StorageRow, backups_there: Vec<Backup>) -> Result<()> {
+    for mut backup in backups_there {
         backup.copies.retain(|copy| copy.storage != row.id);
         if backup.copies.is_empty() {
             store::backups::delete(tx, &backup.id).await?;

@@ -13,7 +13,11 @@ use crate::{
         monitoring::damaged_nodes,
     },
     requests::backups::groups,
-    services::{backups::wal_catalogue, monitoring::alerts, storages::read_budget},
+    services::{
+        backups::wal_catalogue,
+        monitoring::alerts,
+        storages::{self, local, read_budget},
+    },
     tasks::{backups::self_backup, supervisor::repeat},
 };
 use mainstay_model::{
@@ -40,7 +44,7 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
 pub async fn all(app: &App) -> Result<()> {
     let mut watched = watched_clusters(&mut *app.store.read().await?).await?;
     let gaps = add_wal_problems(app, &mut watched).await?;
-    let storages = app.all_storages().await?.into_iter().map(watched_storage).collect::<Vec<_>>();
+    let storages = watched_storages(app).await?;
     let mut conditions = read_budget::without_postponed_tests(
         app,
         overdue::conditions(&watched, &storages, app.now()),
@@ -64,6 +68,19 @@ pub async fn all(app: &App) -> Result<()> {
         |c: &AlertCondition| overdue::KINDS.contains(&c.kind) && !damaged_nodes::owns_alert(c);
     alerts::settle_where(app, is_decided, &overdue::merge_storage_conditions(conditions, is_open))
         .await
+}
+
+/// Leaves out a storage that is on another host and has no backups, as nothing depends on it.
+async fn watched_storages(app: &App) -> Result<Vec<WatchedStorage>> {
+    let mut watched = vec![];
+    for row in app.all_storages().await? {
+        if local::other_host(app, &row).is_none()
+            || storages::holds_backups(&mut *app.store.read().await?, &row.id).await?
+        {
+            watched.push(watched_storage(row));
+        }
+    }
+    Ok(watched)
 }
 
 fn watched_storage(row: StorageRow) -> WatchedStorage {

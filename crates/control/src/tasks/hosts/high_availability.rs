@@ -183,8 +183,7 @@ async fn mark_fenced(app: &App, node: &Node) -> Result<()> {
     store::commit(tx).await
 }
 
-/// Asks the host that had the database file before high availability to lead again. That host also
-/// has the storage `local` and the server's command-line flags.
+/// Asks the host that has the storage `local` to lead, so that it gets the database's file.
 async fn hand_back(app: &App, record: &SystemCluster) -> Result<()> {
     let Some(home) = app.agent.joined_host(&record.home) else { return Ok(()) };
     if !home.host.standby {

@@ -4,7 +4,7 @@ use crate::{
     App,
     plan::storages::health::{is_check_due, is_unreachable},
     requests::storages,
-    services,
+    services::{self, hosts::claims},
 };
 use mainstay_model::{Result, StorageId, Time};
 use mainstay_rpc::verbs::CheckStorage;
@@ -20,6 +20,8 @@ pub async fn all(app: &App, examined: &mut ExaminedFailures) -> Result<()> {
     let rows = app.all_storages().await?;
     let failed_at = storages::health::failed_backups(&mut *app.store.read().await?).await?;
     let with_uploads = storages::health::with_uploads(app, rows.clone()).await?;
+    let moved_at = app.stored_value(claims::MOVED_AT_KEY).await?;
+    let moved_at = moved_at.as_deref().and_then(Time::parse).filter(|at| *at <= app.now());
     examined.retain(|id, _| rows.iter().any(|row| row.id == *id));
     for (row, with_uploads) in rows.iter().zip(with_uploads) {
         // `with_uploads` changes a row's `last_check` only if an upload has failed.
@@ -30,8 +32,9 @@ pub async fn all(app: &App, examined: &mut ExaminedFailures) -> Result<()> {
         // `insert` also notes that this failure has been examined.
         let is_new_failure =
             upload_failed_at.is_some_and(|at| examined.insert(row.id.clone(), at) != Some(at));
-        let is_due =
-            is_check_due(row.last_check.as_ref(), failed_at.get(&row.id).copied(), app.now());
+        // A check by the host that led before says nothing about this one.
+        let own_check = row.last_check.as_ref().filter(|check| Some(check.at) >= moved_at);
+        let is_due = is_check_due(own_check, failed_at.get(&row.id).copied(), app.now());
         if is_due || (is_new_failure && has_become_unreachable(app, row).await?) {
             check(app, row).await;
         }

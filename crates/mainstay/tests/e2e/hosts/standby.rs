@@ -22,7 +22,7 @@ fn database() -> (Mainstay, String) {
     (other, file.display().to_string())
 }
 
-/// `null` unless that host leads.
+/// `null` if the command fails.
 fn on(host: &Machine, args: &[&str]) -> Value {
     let output =
         decode_output(host.mainstay().args(args).args(["--output", "json"]).output().unwrap());
@@ -73,6 +73,12 @@ fn a_standby_takes_over_with_backups_and_operations() {
     );
     assert!(on(c, &["backup", "create", "postgres", "--storage", "local"]).is_null());
     assert!(!c.data.join("storages/local").exists());
+    assert_eq!(
+        decode_output(c.mainstay().args(["storage", "retire", "local", "--yes"]).output().unwrap())
+            .code,
+        0
+    );
+    assert!(!on(c, &["backup", "create", "postgres", "--storage", "local"]).is_null());
     let restored = on(c, &["restore", "run", before["id"].as_str().unwrap(), "--new", "again"]);
     assert!(!restored.is_null());
     assert!(on(c, &["cluster", "show", "again"])["status"] == "running");

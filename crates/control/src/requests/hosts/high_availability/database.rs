@@ -4,7 +4,6 @@
 use super::status;
 use crate::{
     App,
-    requests::restores::disaster::prepare,
     services::{
         clusters::topology,
         hosts::{
@@ -19,18 +18,12 @@ use mainstay_model::{
     text::percent_encode,
 };
 use mainstay_store::{self as store, Store, StoreKind, lease};
-use std::{fmt::Display, path::Path};
+use std::fmt::Display;
 
 /// A move of the database that can begin now.
 pub enum Move {
-    ToCluster {
-        cluster: ClusterId,
-        url: Secret,
-    },
-    /// `is_home` is false if the host that had the file was removed.
-    ToFile {
-        is_home: bool,
-    },
+    ToCluster { cluster: ClusterId, url: Secret },
+    ToFile,
 }
 
 /// The URL of the database at an address of this host. Gateways encrypt what leaves a host.
@@ -50,12 +43,8 @@ pub async fn due_move(app: &App) -> Result<Option<(Move, Host)>> {
         Phase::Preparing if app.store.kind() == StoreKind::Sqlite => {
             move_to_cluster(app, &record).await?
         }
-        // `home` is the host that had the file. The move waits until it is the first host again,
-        // which is the only host without a `member`.
-        Phase::Leaving => match app.host(&record.home).await.optional()? {
-            Some(home) => home.member.is_none().then_some(Move::ToFile { is_home: true }),
-            None => Some(Move::ToFile { is_home: false }),
-        },
+        // The move waits until `home` is the first host, which is the only one without a `member`.
+        Phase::Leaving => app.host(&record.home).await?.member.is_none().then_some(Move::ToFile),
         _ => None,
     };
     Ok(match due {
@@ -107,21 +96,12 @@ pub async fn copy_to_cluster<'a>(app: &'a App, target: &Store, term: i64) -> Res
     store::commit(tx).await.map(|()| copied)
 }
 
-/// Copies the database to a file. With `new_local`, the host of the storage `local` is gone, and
-/// that directory takes its place.
-pub async fn copy_to_file<'a>(
-    app: &'a App,
-    target: &Store,
-    new_local: Option<&Path>,
-) -> Result<Copied<'a>> {
+/// Copies the database to a file.
+pub async fn copy_to_file<'a>(app: &'a App, target: &Store) -> Result<Copied<'a>> {
     let (mut copied, _) = copy(app, target, Phase::Leaving).await?;
     let mut tx = target.begin_write().await?;
     system_cluster::give_up(&mut tx).await?;
     store::commit(tx).await?;
-    if let Some(local) = new_local {
-        prepare::record_lost_storage_root(target).await?;
-        prepare::retire_lost_storages(target, local, app.now()).await?;
-    }
     // The system cluster outlives the move for a while, and no other host may take over with the
     // database in it. So in that old database, only the first host stays a standby.
     for host in store::hosts::all(&mut copied.lock).await? {
