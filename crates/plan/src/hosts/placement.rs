@@ -24,6 +24,8 @@ pub struct PlacementRequest<'a> {
     pub count: usize,
     /// Hosts of the nodes that the cluster has and keeps.
     pub existing_hosts: &'a [Option<HostId>],
+    /// The host of the primary, if a node should rather share the host of a replica.
+    pub primary_host: Option<&'a Option<HostId>>,
     /// Names of hosts: one for all nodes, or one for each. Empty leaves the choice to this planner.
     pub named: &'a [String],
     /// Whether all of the cluster's nodes must be on one host.
@@ -57,7 +59,9 @@ pub fn place(candidates: &[PlacementHost], request: &PlacementRequest) -> Result
         let candidate = match (request.named.get(n).or(request.named.first()), required_host) {
             (Some(name), _) => find_by_name(candidates, name)?,
             (None, Some(required_host)) => find_by_name(candidates, &required_host.name)?,
-            (None, None) => least_crowded(candidates, &taken, existing_count)?,
+            (None, None) => {
+                least_crowded(candidates, &taken, existing_count, request.primary_host)?
+            }
         };
         if required_host.is_some_and(|required_host| required_host.key != candidate.key) {
             return Err(Error::invalid(
@@ -102,7 +106,7 @@ pub fn place_shards(
         let usable = candidates.iter().filter(|candidate| candidate.obstacle.is_none()).count();
         // Without a usable host, the first call returns the error that says why.
         for _ in 0..usable.max(1) {
-            ring.push(least_crowded(candidates, &ring, 0)?);
+            ring.push(least_crowded(candidates, &ring, 0, None)?);
         }
     }
     let mut primaries = primaries.to_vec();
@@ -169,6 +173,7 @@ struct Crowding {
     is_rented_for_another_node: bool,
     own_nodes_in_region: usize,
     is_out_of_memory: bool,
+    is_beside_primary: bool,
     primaries: usize,
     all_nodes: usize,
 }
@@ -179,6 +184,7 @@ fn least_crowded<'a>(
     candidates: &'a [PlacementHost],
     taken: &[&PlacementHost],
     existing_count: usize,
+    primary_host: Option<&Option<HostId>>,
 ) -> Result<&'a PlacementHost> {
     let crowding = |candidate: &&PlacementHost| {
         let nodes_on_host = |chosen: &[&PlacementHost]| {
@@ -193,6 +199,7 @@ fn least_crowded<'a>(
                 .filter(|host| host.region == candidate.region)
                 .count(),
             is_out_of_memory: nodes_on_host(&taken[existing_count..]) >= candidate.room_for,
+            is_beside_primary: primary_host == Some(&candidate.key),
             primaries: if is_placing_primary { candidate.primaries } else { 0 },
             all_nodes: candidate.nodes,
         }
@@ -275,7 +282,13 @@ mod tests {
         let named: Vec<String> = named.split_whitespace().map(Into::into).collect();
         match place(
             &candidates(hosts),
-            &PlacementRequest { count, existing_hosts: &[], named: &named, together },
+            &PlacementRequest {
+                count,
+                existing_hosts: &[],
+                primary_host: None,
+                named: &named,
+                together,
+            },
         ) {
             Ok(Placement { names, warnings, .. }) => {
                 [names, warnings.into_iter().filter(|w| !w.contains("if it fails")).collect()]
@@ -311,6 +324,23 @@ mod tests {
             ("!a !b", 1, "no host can take the node (a: it is drained; b: it is drained)"),
         ] {
             assert_eq!(placed(hosts, count, "", false), expected, "{hosts}");
+        }
+    }
+
+    #[test]
+    fn a_rebuilt_node_shares_the_host_of_the_primary_last() {
+        for (hosts, expected) in [("a b", "b"), ("a/x/1 b/x/9", "b"), ("a b c", "c"), ("a -b", "a")]
+        {
+            let candidates = candidates(hosts);
+            let existing_hosts = [candidates[0].key.clone(), candidates[1].key.clone()];
+            let request = PlacementRequest {
+                count: 1,
+                existing_hosts: &existing_hosts,
+                primary_host: existing_hosts.first(),
+                named: &[],
+                together: false,
+            };
+            assert_eq!(place(&candidates, &request).unwrap().names, [expected], "{hosts}");
         }
     }
 
@@ -362,7 +392,7 @@ mod tests {
             let text: Vec<_> = hosts.iter().enumerate().map(|(n, (region, nodes, full))| format!("{}h{n}/{region}/{nodes}", if *full { "-" } else { "" })).collect();
             let candidates = candidates(&text.join(" "));
             let existing_hosts = [candidates[0].key.clone()];
-            let placed = place(&candidates, &PlacementRequest { count, existing_hosts: &existing_hosts, named: &[], together: false }).unwrap().hosts;
+            let placed = place(&candidates, &PlacementRequest { count, existing_hosts: &existing_hosts, primary_host: None, named: &[], together: false }).unwrap().hosts;
             let each: Vec<_> = candidates.iter().map(|candidate| placed.iter().chain(&existing_hosts).filter(|key| **key == candidate.key).count()).collect();
             prop_assert!(each.iter().max().unwrap() - each.iter().min().unwrap() <= 1, "{each:?}");
         }

@@ -175,12 +175,15 @@ async fn choose_ignoring_hostless(
         leaving.is_none_or(|leaving| leaving.id != n.id)
             && shard.is_none_or(|shard| shard.nodes.contains(&n.id))
     };
-    let beside: Vec<Option<HostId>> =
-        cluster_nodes.into_iter().filter(stays).map(|n| n.host).collect();
+    let kept: Vec<Node> = cluster_nodes.into_iter().filter(stays).collect();
+    let beside: Vec<Option<HostId>> = kept.iter().map(|n| n.host.clone()).collect();
+    // After the removal of a host, too few may be left for each node to have its own.
+    let primary = kept.iter().find(|n| cluster.primary_of(&n.id) == Some(&n.id));
+    let primary_host = primary.filter(|_| !hostless.is_empty()).map(|n| &n.host);
     let together = engines::needs_single_host(app, cluster).await?;
     placement::place(
         &candidates,
-        &PlacementRequest { count, existing_hosts: &beside, named, together },
+        &PlacementRequest { count, existing_hosts: &beside, primary_host, named, together },
     )
 }
 
