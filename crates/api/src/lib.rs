@@ -17,6 +17,7 @@ mod exposition;
 mod feed;
 mod guard;
 mod handler;
+mod host_port;
 mod hosts;
 mod idempotency;
 mod last_used;
@@ -37,6 +38,7 @@ mod terminal;
 mod tls;
 
 pub use endpoint::{Endpoint, RouteAccess};
+pub use host_port::{CallingHost, HostConnection, HostPort};
 
 use crate::{feed::follow, rate::Rate, shared::ApiState};
 use axum::{
@@ -51,12 +53,14 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-#[derive(Debug, Clone, Default)]
+#[derive(Default)]
 pub struct Options {
     /// Allowed host and origin in addition to loopback.
     pub public_url: Option<String>,
     /// Serves HTTPS if set, otherwise HTTP.
     pub tls: Option<Arc<rustls::ServerConfig>>,
+    /// The connections of the command line on other hosts.
+    pub host_port: Option<HostPort>,
 }
 
 /// All routes.
@@ -138,6 +142,9 @@ async fn serve_until(
         mainstay_store::commit(tx).await?;
     }
     let router = router(app.clone(), &options, listener.local_addr().ok(), shutdown.clone());
+    if let Some(port) = options.host_port {
+        host_port::start(port, app.clone(), router.clone(), shutdown.clone())?;
+    }
     let served = match options.tls {
         Some(config) => run(tls::Tls::new(listener, config), router, shutdown).await,
         None => run(listener, router, shutdown).await,

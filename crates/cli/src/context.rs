@@ -3,6 +3,9 @@
 //! Flags come first, then `MAINSTAY_SERVER` and `MAINSTAY_TOKEN`, then the server in this machine's
 //! data directory, then the saved context, then the last `mainstay login`. A token from a file is
 //! sent only to the server of that file. A login comes before the saved context's token.
+//!
+//! A host that does not lead has no server. Its commands go to the leading host if `--data-dir` is
+//! given, or if nothing else names a server.
 
 use crate::{args::Common, data_dir, logins};
 use mainstay_model::{Error, ErrorCode, Result, Secret, text};
@@ -16,6 +19,9 @@ pub struct Target {
     pub token: Option<Secret>,
     /// A file with CA certificates to trust in addition to the system's.
     pub server_ca: Option<PathBuf>,
+    /// The data directory of this host, if the command goes to the leading host. `server` is empty
+    /// then.
+    pub joined_dir: Option<PathBuf>,
 }
 
 /// The settings that come from environment variables.
@@ -94,13 +100,20 @@ pub fn resolve(common: &Common, environment: &Environment) -> Result<Target> {
             .or(logins.first())
             .map(|saved_server| saved_server.server.clone())
     };
-    let server = common
-        .server
-        .clone()
-        .or(from_data_dir_flag)
-        .or_else(|| environment.server.clone())
-        .or_else(from_files)
-        .ok_or_else(no_server_error)?;
+    let given_token = common.token.clone().or_else(|| environment.token.clone());
+    let dir = common.data_dir.clone().unwrap_or_else(data_dir::default_path);
+    let from_elsewhere = || environment.server.clone().or_else(from_files);
+    let server = match &common.server {
+        Some(server) => Some(server.clone()),
+        None if common.data_dir.is_some() => from_data_dir_flag,
+        None => from_elsewhere(),
+    };
+    let Some(server) = server else {
+        let token = given_token.map(Secret::new);
+        let joined_dir = Some(dir).filter(|dir| data_dir::has_joined(dir));
+        let joined_dir = Some(joined_dir.ok_or_else(no_server_error)?);
+        return Ok(Target { server: String::new(), token, server_ca: None, joined_dir });
+    };
     // The client adds the path of the API itself.
     let server =
         trim_slashes(&server).strip_suffix(mainstay_client::BASE).unwrap_or(&server).to_string();
@@ -108,11 +121,11 @@ pub fn resolve(common: &Common, environment: &Environment) -> Result<Target> {
         |saved_server: &&&SavedServer| trim_slashes(&saved_server.server) == trim_slashes(&server);
     let saved_token =
         || files.iter().filter(&is_this_server).find_map(|saved_server| saved_server.token.clone());
-    let token = common.token.clone().or_else(|| environment.token.clone()).or_else(saved_token);
+    let token = given_token.or_else(saved_token);
     let ca = common.server_ca.clone().or_else(|| environment.server_ca.clone()).or_else(|| {
         files.iter().filter(&is_this_server).find_map(|saved_server| saved_server.ca.clone())
     });
-    Ok(Target { server, token: token.map(Secret::new), server_ca: ca })
+    Ok(Target { server, token: token.map(Secret::new), server_ca: ca, joined_dir: None })
 }
 
 fn read_logins(environment: &Environment) -> Result<Vec<SavedServer>> {
@@ -145,19 +158,7 @@ fn read_data_dir(common: &Common) -> Result<Option<SavedServer>> {
         Err(e) if common.data_dir.is_some() => return Err(e),
         other => other.unwrap_or_default(),
     };
-    if saved.is_none() && common.data_dir.is_some() && data_dir::has_joined(&dir) {
-        let standby_hint = if dir.join(data_dir::STANDBY).exists() {
-            ". `mainstay status` says which host leads, or what to do if none does"
-        } else {
-            ""
-        };
-        let message = format!(
-            "{} is the data directory of an agent; run this on the first host, or use --server{standby_hint}",
-            dir.display()
-        );
-        return Err(Error::invalid("data_dir", message));
-    }
-    if saved.is_none() && common.data_dir.is_some() {
+    if saved.is_none() && common.data_dir.is_some() && !data_dir::has_joined(&dir) {
         let message = format!(
             "{} does not exist: `mainstay up` was not started with this data directory, or its data was deleted; to recover from backups, \
              use `mainstay recover`",
@@ -279,6 +280,22 @@ mod tests {
             world.common.server = Some(server.into());
             assert_eq!(world.resolved(), pair(server, token));
         }
+    }
+
+    #[test]
+    fn a_joined_host_sends_no_stored_token_to_the_leader() {
+        let mut world = World::new().saved(r#"{"server": "http://saved", "token": "t-saved"}"#);
+        let dir = world.dir.path().to_owned();
+        std::fs::create_dir(dir.join("agent")).unwrap();
+        std::fs::write(data_dir::membership_file(&dir), "{}").unwrap();
+        std::fs::write(dir.join("admin.token"), "t-old").unwrap();
+        world.common.data_dir = Some(dir.clone());
+        let target = resolve(&world.common, &world.environment).unwrap();
+        assert_eq!(target.joined_dir, Some(dir));
+        assert!(target.token.is_none());
+        world.common.server = Some("http://elsewhere".into());
+        let target = resolve(&world.common, &world.environment).unwrap();
+        assert!(target.joined_dir.is_none() && target.token.is_none());
     }
 
     #[test]

@@ -1,9 +1,11 @@
 //! The parts of the data directory that both the command line and the server use.
 
+use mainstay_client::LeaderRoute;
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use std::{
     fs::{File, OpenOptions},
     io::Write,
+    net::IpAddr,
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
@@ -33,6 +35,28 @@ pub fn membership_file(data_dir: &Path) -> PathBuf {
 /// Whether this machine has joined an installation as one of its hosts.
 pub fn has_joined(data_dir: &Path) -> bool {
     membership_file(data_dir).exists()
+}
+
+/// Reads what the command line on a joined host needs to reach the leading host.
+pub(crate) fn leader_route(data_dir: &Path) -> Result<LeaderRoute> {
+    let read = |name: &str| {
+        let file = data_dir.join("agent/identity").join(name);
+        std::fs::read(&file).map_err(|e| Error::from(e).context(file.display()))
+    };
+    let identity = [read("chain.pem")?, read("key.pem")?].join(&b'\n');
+    let data_dir = data_dir.to_owned();
+    let find_address = Box::new(move || leader_address(&data_dir));
+    Ok(LeaderRoute { identity, ca: read("ca.pem")?, find_address })
+}
+
+/// Returns the address that the control plane last gave the agent, or else the one that it joined.
+fn leader_address(data_dir: &Path) -> Option<IpAddr> {
+    let read = |file: PathBuf, pointer: &str| {
+        let json: serde_json::Value = serde_json::from_slice(&std::fs::read(file).ok()?).ok()?;
+        json.pointer(pointer)?.as_str()?.parse().ok()
+    };
+    read(data_dir.join("agent/lead/setup.json"), "/coordination/first")
+        .or_else(|| read(membership_file(data_dir), "/first_host"))
 }
 
 /// Writes a file atomically. It has the mode 0600 from its creation.

@@ -9,6 +9,7 @@
 use crate::{
     args::Common,
     context::{self, Environment},
+    data_dir,
     exit::{Failure, Outcome},
     follow,
     output::{self, Format, Row, Show, note, note_warnings},
@@ -47,11 +48,11 @@ impl Session {
             .as_deref()
             .map(|file| read(file).map_err(|e| unreadable(e, file)))
             .transpose()?;
-        let client = Client::trusting(
-            &target.server,
-            target.token.as_ref().map(|token| token.reveal()),
-            ca.as_deref().map(str::as_bytes),
-        )?;
+        let token = target.token.as_ref().map(|token| token.reveal());
+        let client = match &target.joined_dir {
+            Some(dir) => Client::of_leader(data_dir::leader_route(dir)?, token)?,
+            None => Client::trusting(&target.server, token, ca.as_deref().map(str::as_bytes))?,
+        };
         let client = client.in_project(common.project.clone());
         Ok(Session {
             client,
@@ -116,6 +117,11 @@ impl Session {
 
     pub(crate) fn show<T: Show>(&self, value: &T) -> Outcome<()> {
         output::show(value, self.format())
+    }
+
+    /// Returns the URL to which the path of a link is added. A host that does not lead knows none.
+    pub(crate) fn link_base(&self) -> &str {
+        if self.client.is_of_leader() { "" } else { self.client.server() }
     }
 
     pub(crate) fn format(&self) -> Format {
@@ -369,6 +375,11 @@ impl Session {
     pub(crate) fn check_reply<T>(&self, reply: Result<T>) -> Outcome<T> {
         note_warnings(&self.client.take_warnings());
         reply.map_err(|e| match e.kind {
+            ErrorKind::Unauthenticated if !self.has_token && self.client.is_of_leader() => {
+                Failure::usage(
+                    "this host is not a standby, so it needs a token: use --token or MAINSTAY_TOKEN, or run this on the first host",
+                )
+            }
             ErrorKind::Unauthenticated if !self.has_token => Failure::usage(format!(
                 "no token for {}: run `mainstay login`, or use --token or MAINSTAY_TOKEN",
                 self.client.server()

@@ -4,11 +4,13 @@
 //! decides the exit code for errors from either side.
 
 mod events;
+mod leader;
 mod node_certificates;
 mod problem;
 mod terminal;
 
 pub use events::Events;
+pub use leader::LeaderRoute;
 pub use terminal::Terminal;
 
 use bytes::Bytes;
@@ -20,7 +22,7 @@ use mainstay_api_types::{
 };
 use mainstay_model::{Error, ErrorCode, Result, error::sanitize};
 use parking_lot::Mutex;
-use reqwest::{Method, RequestBuilder, Response};
+use reqwest::{ClientBuilder, Method, RequestBuilder, Response};
 use serde::de::DeserializeOwned;
 use std::{pin::Pin, sync::Arc, time::Duration};
 
@@ -67,17 +69,7 @@ impl Client {
                 format!("\"{}\" is not an address such as http://127.0.0.1:8420", sanitize(server)),
             ));
         };
-        if token.is_some_and(|t| !t.bytes().all(|b| b.is_ascii_graphic())) {
-            return Err(Error::invalid(
-                "token",
-                "a token must not contain spaces, line breaks or non-ASCII characters",
-            ));
-        }
-        let mut http = reqwest::Client::builder()
-            .user_agent(USER_AGENT)
-            .connect_timeout(CONNECT_TIMEOUT)
-            .read_timeout(READ_TIMEOUT)
-            .no_proxy();
+        let mut http = builder();
         if url.scheme() == "http" {
             // Reading the system's certificates would take two fifths of a short command's time.
             http = http.tls_certs_only([]);
@@ -91,6 +83,16 @@ impl Client {
             };
             http = http
                 .tls_certs_merge(reqwest::Certificate::from_pem_bundle(pem).map_err(invalid_pem)?);
+        }
+        Client::build(http, server, token)
+    }
+
+    fn build(http: ClientBuilder, server: &str, token: Option<&str>) -> Result<Self> {
+        if token.is_some_and(|t| !t.bytes().all(|b| b.is_ascii_graphic())) {
+            return Err(Error::invalid(
+                "token",
+                "a token must not contain spaces, line breaks or non-ASCII characters",
+            ));
         }
         let http = http.build().map_err(Error::internal)?;
         Ok(Client {
@@ -126,8 +128,9 @@ impl Client {
         self.warnings.lock().extend(texts);
     }
 
+    /// The server's URL, or for [`Client::of_leader`] the words by which messages name it.
     pub fn server(&self) -> &str {
-        &self.server
+        if self.is_of_leader() { "the leading host" } else { &self.server }
     }
 
     /// Sends a request without an idempotency key, and returns its reply.
@@ -218,7 +221,7 @@ impl Client {
         let message = format!(
             "no answer from {} after the request was sent, so the request may have been carried out; \
              before you repeat it, check `mainstay operation list` and `mainstay audit list`",
-            self.server
+            self.server()
         );
         Error::unavailable(ErrorCode::ServerUnreachable, message)
             .with_internal_detail(e.without_url())
@@ -257,6 +260,14 @@ impl Client {
     }
 }
 
+fn builder() -> ClientBuilder {
+    reqwest::Client::builder()
+        .user_agent(USER_AGENT)
+        .connect_timeout(CONNECT_TIMEOUT)
+        .read_timeout(READ_TIMEOUT)
+        .no_proxy()
+}
+
 /// Parses a JSON body. An empty one reads as `null`.
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     let text: &[u8] = if bytes.is_empty() { b"null" } else { bytes };
@@ -267,6 +278,9 @@ fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
 /// Converts a failed connection to an error that says whether the server is not trusted or does not
 /// answer.
 fn unreachable(e: reqwest::Error) -> Error {
+    if let Some(error) = leader::unreachable(&e) {
+        return error.with_internal_detail(e.without_url());
+    }
     let origin = e.url().map(|u| format!("{}://{}", u.scheme(), u.authority())).unwrap_or_default();
     // Only the cause says what is wrong with a certificate; the error itself says just that the
     // request failed.

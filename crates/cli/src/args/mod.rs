@@ -71,7 +71,8 @@ First steps:
   mainstay doctor                               show what is missing for production
 
 The server is chosen in this order: --server and --token; MAINSTAY_SERVER and MAINSTAY_TOKEN; the Mainstay server on
-the local machine; ~/.config/mainstay/context.json with {\"server\": \"…\", \"token\": \"…\"}; the last `mainstay login`.
+the local machine; ~/.config/mainstay/context.json with {\"server\": \"…\", \"token\": \"…\"}; the last `mainstay login`;
+the leading host, if this machine is a host.
 
 Exit codes: 0 success, 1 failed, 2 wrong usage, 3 not found, 4 conflict or busy, 5 not allowed,
 6 timed out (the operation continues), 7 server unreachable, 8 integrity check failed, 9 findings of doctor,

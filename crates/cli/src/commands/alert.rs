@@ -18,7 +18,7 @@ pub(crate) async fn run(session: &Session, verb: AlertVerb) -> Outcome<()> {
 }
 
 fn show(session: &Session, alert: Alert) -> Outcome<()> {
-    session.show(&WithLinks { value: alert, server: session.client.server() })
+    session.show(&WithLinks { value: alert, server: session.link_base() })
 }
 
 async fn list(session: &Session, cluster: Option<String>, state: State) -> Outcome<()> {

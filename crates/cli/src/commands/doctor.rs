@@ -47,7 +47,7 @@ async fn report(session: &Session) -> Outcome<()> {
     let report = session.get(routes::run_doctor()).await?;
     let is_ready = report.ready;
     // A closed pipe, as with `head`, must not change the exit code.
-    catch_done(session.show(&WithLinks { value: report, server: session.client.server() }))?;
+    catch_done(session.show(&WithLinks { value: report, server: session.link_base() }))?;
     if is_ready { Ok(()) } else { Err(Failure::new(Exit::Findings, "")) }
 }
 

@@ -31,13 +31,16 @@ async fn change(session: &Session, enabled: bool) -> Outcome<()> {
         false => "move Mainstay's database back to a file",
     };
     let begun = session.send_or_plan(request, action).await?;
-    if let Some(host) = &begun.moves_to {
+    // A standby loses its access to the API when high availability ends.
+    let loses_access = !enabled && session.client.is_of_leader();
+    let leader = begun.hosts.iter().find(|host| host.leads).map(|host| &host.host);
+    if let Some(host) = begun.moves_to.as_ref().or(leader.filter(|_| loses_access)) {
         note(format!(
-            "the control plane moves to host {}; follow it there with `mainstay control-plane ha show`",
+            "the control plane will run on host {}; follow it there with `mainstay control-plane ha show`",
             clean(host)
         ));
     }
-    if session.common.no_wait || begun.moves_to.is_some() {
+    if session.common.no_wait || begun.moves_to.is_some() || loses_access {
         return session.show(&begun);
     }
     session.show(&wait_for_change(session, begun, enabled).await?)

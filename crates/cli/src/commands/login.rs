@@ -21,6 +21,9 @@ const LONGEST_WAIT: Duration = Duration::from_secs(3600);
 /// Has the user approve a login in a browser, stores its token, and ends the session of the
 /// previous login to this server.
 pub(crate) async fn login(session: &Session, args: sign_in::Login) -> Outcome<()> {
+    if session.client.is_of_leader() {
+        return Err(Failure::usage("this host does not serve the dashboard; add --server URL"));
+    }
     let environment = Environment::read();
     let file = logins_file(session, &environment)?;
     let ca = context::resolve(&session.common, &environment)?.server_ca;

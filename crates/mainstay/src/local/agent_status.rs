@@ -1,9 +1,9 @@
-//! `mainstay status` on a host that does not run the control plane. It shows what the host's agent
-//! knows by itself.
+//! `mainstay status` on a host that does not run the control plane. A standby shows the status of
+//! the installation if the leading host answers. Otherwise it shows what the host's agent knows.
 
 use crate::server::{control_plane_config::ControlPlaneConfig, data_dir, membership};
 use mainstay_cli::{
-    args::Common,
+    args::{Command, Common},
     exit::{Exit, Failure, Outcome},
     is_server_named,
     output::{self, Show, grid, or_dash, variant_name},
@@ -43,6 +43,13 @@ pub(crate) async fn run(common: &Common) -> Outcome {
         Failure::from(mainstay_model::Error::unavailable(ErrorCode::AgentUnreachable, message))
     })?;
     let config = ControlPlaneConfig::read(&data_dir_of(common)).ok().flatten();
+    let is_led = report.first_host_silent_seconds < SILENT_SECONDS;
+    if config.is_some() && is_led && report.missing_address.is_none() {
+        match mainstay_cli::run(common.clone(), Command::Status).await {
+            Err(failure) if matches!(failure.exit, Exit::Unreachable | Exit::Usage) => {}
+            outcome => return outcome,
+        }
+    }
     let has_database = config.is_some_and(|config| config.shared.cluster.is_some());
     let leader = mainstay_agent::first_host_address(&data_dir_of(common));
     let status = AgentStatus { report, has_database, leader };
@@ -93,7 +100,7 @@ impl Show for AgentStatus {
                  `mainstay down --engines`. If the host has a new address, join it again."
             ),
             ..SILENT_SECONDS if let Some(leader) = self.leader.filter(|_| self.has_database) => format!(
-                "This host is a standby, and the host at {leader} leads. Run `mainstay status` there for all clusters, backups and alerts."
+                "This host is a standby. The host at {leader} led last, but does not answer. If it is lost, a standby takes over within a minute."
             ),
             ..SILENT_SECONDS => {
                 "This host is an agent. Run `mainstay status` on the first host for all clusters, backups and alerts.".into()

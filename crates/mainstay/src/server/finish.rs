@@ -113,7 +113,9 @@ pub(crate) async fn run(data_dir: &Path) -> Result<()> {
     let app =
         open_app(&config, &data_dir, config.listen, None, store.clone(), &agent, None).await?;
     app.leadership.require_active()?;
-    super::network::open(app.clone(), agent.agent.clone(), data_dir.clone(), shutdown.clone())
+    // No API runs, so the connections of commands are closed.
+    let (api, _) = tokio::sync::mpsc::channel(1);
+    super::network::open(app.clone(), agent.agent.clone(), data_dir.clone(), api, shutdown.clone())
         .await?;
     tracing::info!(
         "clients are waiting and Mainstay is not running; finishing the operation that holds them"

@@ -217,7 +217,7 @@ pub(super) async fn run(
     };
     let _ = output::write(&format!("Mainstay is running as the host {name}, at {address}."));
     let served = tokio::select! {
-        served = network::serve(listener, &data_dir, admit) => served,
+        served = network::serve(listener, &data_dir, None, admit) => served,
         lost = lock.lost(&data_dir) => Err(lost),
         never = served_agent.agent.watch_first_host(Arc::new(mainstay_notifiers::OpenNotifiers)) => match never {},
         () = shutdown.cancelled() => Ok(()),

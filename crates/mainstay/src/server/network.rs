@@ -4,6 +4,7 @@
 use super::{hand_over, now, tls};
 use async_trait::async_trait;
 use mainstay_agent::dial;
+use mainstay_api::{CallingHost, HostConnection};
 use mainstay_control::{
     App,
     app::agents::{HostNetwork, unreachable_message},
@@ -27,6 +28,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
+    io::{AsyncBufReadExt, BufReader},
     net::TcpListener,
     sync::{Semaphore, mpsc},
 };
@@ -110,9 +112,44 @@ pub(crate) async fn listen(address: IpAddr, hint: &str) -> Result<TcpListener> {
     })
 }
 
+/// Passes the connections of the command line on other hosts to the API.
+#[derive(Clone)]
+pub(crate) struct Commands {
+    app: Arc<App>,
+    first: Host,
+    api: mpsc::Sender<HostConnection>,
+}
+
+impl Commands {
+    /// Returns the caller if it is a host of the installation.
+    fn caller(&self, peer: &Peer, from: SocketAddr) -> Option<CallingHost> {
+        let host = joined_host(&self.app, peer);
+        // A clone of this host has its certificate, but not its address.
+        let is_own = peer.is(Role::Host(&self.first.id)) && self.first.address == Some(from.ip());
+        (host.is_some() || is_own).then_some(CallingHost { host, from })
+    }
+}
+
+fn joined_host(app: &App, peer: &Peer) -> Option<HostId> {
+    let mut ids = app.agent.joined_hosts().into_iter().map(|known| known.host.id);
+    ids.find(|id| peer.is(Role::Host(id)))
+}
+
+/// Whether the caller is a command line. It speaks HTTP/1.1, whereas agents begin with the preface
+/// of HTTP/2.
+async fn is_command_line(stream: &mut BufReader<impl PeerStream>) -> Option<bool> {
+    let begin = tokio::time::timeout(JOIN_TIMEOUT, stream.fill_buf()).await.ok()?.ok()?;
+    Some(!begin.iter().zip(b"PRI ").all(|(byte, expected)| byte == expected))
+}
+
 /// Serves each caller with the handler that `admit` returns for it, and for at most the time that
 /// it returns. A caller for which it returns `None` is disconnected.
-pub(crate) async fn serve<F>(listener: TcpListener, data_dir: &Path, admit: F) -> Result<()>
+pub(crate) async fn serve<F>(
+    listener: TcpListener,
+    data_dir: &Path,
+    commands: Option<Commands>,
+    admit: F,
+) -> Result<()>
 where
     F: Fn(&Peer, IpAddr) -> Option<(Arc<dyn VerbHandler>, Option<Duration>)>
         + Clone
@@ -132,12 +169,20 @@ where
             let identity = identity.clone();
             let admit = admit.clone();
             let admitted = admitted.clone();
+            let commands = commands.clone();
             tokio::spawn(async move {
                 let accepted = identity
                     .accept(stream)
                     .await
                     .inspect_err(|e| tracing::debug!("{from} could not connect: {e}"));
-                let (mut stream, peer) = accepted.ok()?;
+                let (stream, peer) = accepted.ok()?;
+                let mut stream = BufReader::new(stream);
+                if let Some(commands) = commands
+                    && let Some(caller) = commands.caller(&peer, from)
+                    && is_command_line(&mut stream).await?
+                {
+                    return commands.api.send((Box::new(stream), caller)).await.ok();
+                }
                 let (handler, limit) = admit(&peer, from.ip())?;
                 let Some(limit) = limit else {
                     return admitted
@@ -168,11 +213,12 @@ pub(crate) async fn open(
     app: Arc<App>,
     agent: Arc<mainstay_agent::Agent>,
     data_dir: PathBuf,
+    api: mpsc::Sender<HostConnection>,
     shutdown: CancellationToken,
 ) -> Result<()> {
     let mut first = hosts::first(&app).await?;
     if first.address.is_some() {
-        open_at(first, app, agent, data_dir, shutdown);
+        open_at(Commands { app, first, api }, agent, data_dir, shutdown);
         return Ok(());
     }
     tokio::spawn(shutdown.clone().run_until_cancelled_owned(async move {
@@ -180,7 +226,7 @@ pub(crate) async fn open(
             app.signals.host_address_set.notified().await;
             first = hosts::first(&app).await.unwrap_or(first);
         }
-        open_at(first, app, agent, data_dir, shutdown);
+        open_at(Commands { app, first, api }, agent, data_dir, shutdown);
     }));
     Ok(())
 }
@@ -201,23 +247,18 @@ pub(super) fn renew_certificate(data_dir: &Path, first: &Host) {
 /// Renews this host's certificate, now and daily, and serves other hosts on its port until
 /// `shutdown`. A port that cannot be bound is retried.
 fn open_at(
-    first: Host,
-    app: Arc<App>,
+    commands: Commands,
     agent: Arc<mainstay_agent::Agent>,
     data_dir: PathBuf,
     shutdown: CancellationToken,
 ) {
+    let Commands { app, first, .. } = commands.clone();
     let Some(local) = first.local_address() else { return };
     let renewal_dir = data_dir.clone();
     let renew = move || renew_certificate(&renewal_dir, &first);
     renew();
     let admit = move |peer: &Peer, from| {
-        let host = app
-            .agent
-            .joined_hosts()
-            .into_iter()
-            .map(|known| known.host.id)
-            .find(|id| peer.is(Role::Host(id)));
+        let host = joined_host(&app, peer);
         let limit = host.is_none().then_some(JOIN_TIMEOUT);
         let is_control_plane = peer.is(Role::ControlPlane);
         Some((
@@ -237,6 +278,7 @@ fn open_at(
                 serve(
                     listen(local, "use another address with --host-address").await?,
                     &data_dir,
+                    Some(commands.clone()),
                     admit.clone(),
                 )
                 .await

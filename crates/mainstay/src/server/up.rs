@@ -12,6 +12,7 @@ use super::{
     serving::{ServedAgent, serve_agent},
     tls,
 };
+use mainstay_api::{HostConnection, HostPort};
 use mainstay_cli::output::{self, note};
 use mainstay_control::{
     App,
@@ -24,14 +25,14 @@ use mainstay_control::{
     services::backups::own_history,
     tasks,
 };
-use mainstay_model::{Error, ErrorCode, Result, Secret};
+use mainstay_model::{Error, ErrorCode, Result, Secret, host_name::url_authority};
 use mainstay_store::Store;
 use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
     sync::Arc,
 };
-use tokio::task::JoinHandle;
+use tokio::{sync::mpsc, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 
 #[derive(PartialEq)]
@@ -167,8 +168,9 @@ async fn run_server(
         control_plane,
     )
     .await?;
+    let (host_commands, connections) = mpsc::channel(16);
     let runner = match claim::settle(&app, &agent, &data_dir, &shutdown).await? {
-        ClaimStatus::Leads => Some(lead(&app, &agent, &data_dir, &shutdown).await?),
+        ClaimStatus::Leads => Some(lead(&app, &agent, &data_dir, host_commands, &shutdown).await?),
         ClaimStatus::Replaced => None,
         ClaimStatus::MustRestart => return Ok(RESTART_FOR_NEW_ROLE),
     };
@@ -181,7 +183,7 @@ async fn run_server(
     let task_config = Config { data_dir: data_dir.clone(), ..config.clone() };
     let rehearsals = start_tasks(&app, task_config, leads, &shutdown)?;
     // Tell the command line and the user how to reach the server.
-    write_token(&app, &data_dir).await?;
+    let token = write_token(&app, &data_dir).await?;
     let address = listener.local_addr()?;
     let url = local_url(address, tls.is_some());
     let (authority, fingerprint) = tls
@@ -191,6 +193,7 @@ async fn run_server(
         .unzip();
     record_address(&data_dir, &url, authority.map(PathBuf::as_path))?;
     let first_link = people::ensure_first_link(&app).await?;
+    let host_port = HostPort { connections, authority: url_authority(&url).into(), token };
     let base = config.public_url.clone().unwrap_or(url);
     ready(ReadyBanner {
         app: &app,
@@ -207,6 +210,7 @@ async fn run_server(
     let options = mainstay_api::Options {
         public_url: config.public_url.clone(),
         tls: tls.map(|https| https.config),
+        host_port: Some(host_port),
     };
     // Serve the API until the shutdown, then stop everything.
     let served = tokio::select! {
@@ -257,6 +261,7 @@ async fn lead(
     app: &Arc<App>,
     agent: &ServedAgent,
     data_dir: &Path,
+    api: mpsc::Sender<HostConnection>,
     shutdown: &CancellationToken,
 ) -> Result<JoinHandle<()>> {
     if let Err(e) = stale_database::check(app).await {
@@ -265,7 +270,7 @@ async fn lead(
             "could not check whether the database of Mainstay was set back to an older state: {e}"
         );
     }
-    network::open(app.clone(), agent.agent.clone(), data_dir.into(), shutdown.clone()).await?;
+    network::open(app.clone(), agent.agent.clone(), data_dir.into(), api, shutdown.clone()).await?;
     hand_over::serve(app.clone(), data_dir, shutdown)?;
     Ok(app.runner.start(shutdown.clone()).await)
 }
@@ -307,15 +312,15 @@ fn stop_on_fatal_error(
 }
 
 /// Writes the administrator's token for the command line on this machine, unless a valid one is
-/// there.
-async fn write_token(app: &App, data_dir: &Path) -> Result<()> {
+/// there. Returns the token.
+async fn write_token(app: &App, data_dir: &Path) -> Result<Secret> {
     let path = token_path(data_dir);
     let existing = std::fs::read_to_string(&path).ok();
     let fresh: Option<Secret> =
         tokens::ensure_administrator(app, existing.as_deref().map(str::trim)).await?;
     match fresh {
-        Some(token) => data_dir::write_secret(&path, token.reveal().as_bytes()),
-        None => Ok(()),
+        Some(token) => data_dir::write_secret(&path, token.reveal().as_bytes()).map(|()| token),
+        None => Ok(Secret::new(existing.unwrap_or_default().trim())),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The control plane with its database in a cluster on its own hosts, which are lost.
 
 mod messages;
+mod replaced;
 
 use crate::support::{
     CommandOutput, binary, decode_output,
@@ -28,6 +29,7 @@ const MAX_RESTORE_POINT_AGE: Duration = Duration::from_secs(120);
 /// Three hosts with the cluster `postgres`, and an S3 server that outlasts them.
 struct Installation {
     minio: Minio,
+    added: Vec<Machine>,
     fleet: Fleet,
 }
 
@@ -35,7 +37,7 @@ impl Installation {
     fn start() -> Option<Installation> {
         let fleet = start_fleet(&["postgres"], None)?;
         wait_for_candidates(&fleet.m, "postgres", 2);
-        Some(Installation { minio: Minio::start_at(FIRST_HOST)?, fleet })
+        Some(Installation { minio: Minio::start_at(FIRST_HOST)?, added: vec![], fleet })
     }
 
     /// Also gives the cluster PITR and an off-site restore point, and saves the kit.
@@ -67,7 +69,8 @@ impl Installation {
     }
 
     fn machine(&mut self, host: &str) -> &mut Machine {
-        if host == "b" { &mut self.fleet.b } else { &mut self.fleet.c }
+        let Fleet { b, c, .. } = &mut self.fleet;
+        [b, c].into_iter().chain(&mut self.added).find(|machine| machine.name == host).unwrap()
     }
 
     fn command(&self, host: &str) -> Command {
@@ -79,7 +82,8 @@ impl Installation {
                 command
             }
             "b" => b.mainstay(),
-            _ => c.mainstay(),
+            "c" => c.mainstay(),
+            _ => self.added.iter().find(|machine| machine.name == host).unwrap().mainstay(),
         }
     }
 
@@ -88,15 +92,22 @@ impl Installation {
         saw(decode_output(self.command(host).args(line.split(' ')).output().unwrap()))
     }
 
-    /// Returns `null` if the command fails, as it does unless the host leads.
+    /// Returns `null` if the command fails.
     fn json(&self, host: &str, line: &str) -> Value {
         let output = self.run(host, &format!("{line} --output json"));
         if output.code == 0 { output.json() } else { Value::Null }
     }
 
+    /// Only a host that leads, or did so when it lost power, has a `server.json`.
     fn leader(&self) -> &'static str {
+        let Fleet { m, b, c, .. } = &self.fleet;
+        let others = [b, c].into_iter().chain(&self.added).map(|it| (it.name, it.data.clone()));
+        let hosts = Vec::from_iter([("a", m.data())].into_iter().chain(others));
         until("a host leads", || {
-            HOSTS.into_iter().find(|host| self.json(host, "control-plane ha show").is_object())
+            let mut serving = hosts.iter().filter(|(_, data)| data.join("server.json").exists());
+            let leader =
+                serving.find(|(host, _)| self.json(host, "control-plane ha show").is_object());
+            leader.map(|(host, _)| *host)
         })
     }
 
@@ -206,7 +217,7 @@ fn it_is_turned_on_and_off_while_databases_serve() {
         let refused = m.try_cli(&["host", "set", "b", "--standby", "off"]);
         assert!(refused.err.contains("control-plane ha off"), "{refused:?}");
         let status = installation.run("b", "status");
-        assert!(status.out.contains(&format!("the host at {FIRST_HOST} leads")), "{status:?}");
+        assert!(status.out.contains("here") && !status.out.contains("This host"), "{status:?}");
         let rescue = installation.run("b", "control-plane rescue --yes");
         assert!(rescue.err.contains("database answers"), "{rescue:?}");
         m.cli(&["database", "create", "postgres", round]);
@@ -309,6 +320,8 @@ fn is_rescued_on(survivor: &str) {
     assert_eq!(rescued.out.matches("host remove").count(), 2, "{rescued:?}");
     installation.follow_advice(survivor, &rescued.out);
     installation.wait_until_off(survivor);
+    let doctor = installation.run(survivor, "doctor");
+    assert!(!doctor.out.contains("control_plane_kit"), "{doctor:?}");
     let operations = installation.json(survivor, "operation list");
     let is_stuck = |operation: &Value| operation["status"] == "stuck";
     assert!(!operations.as_array().unwrap().iter().any(is_stuck), "{operations}");
