@@ -9,10 +9,11 @@ use mainstay_control::{
     tasks::monitoring::observe,
 };
 use mainstay_drivers::runtime::InstanceId;
-use mainstay_model::{NodeId, alert::AlertKind, cluster::Cluster};
+use mainstay_model::{NodeId, OperationId, alert::AlertKind, cluster::Cluster};
 use mainstay_operations::{
     FaultAction, FaultInjector, FaultPoint, FaultTiming, Operation, RunnerOptions,
 };
+use mainstay_rpc::verbs::RemoveNode;
 use mainstay_store::{self as store, Paging, audit::AuditFilter};
 use mainstay_world::{ControlPlane, World, await_end, call, cluster, fast_retries, test_actor};
 use std::sync::Arc;
@@ -257,4 +258,25 @@ async fn a_kill_in_the_middle_leaves_one_primary() {
         fixture.assert_invariants().await;
         control.close().await;
     }
+}
+
+#[tokio::test]
+async fn a_start_leaves_a_replica_without_data_to_its_resync() {
+    let Fixture { world, shop } = Fixture::new("ledger").await;
+    let control = world.start_control().await.unwrap();
+    let app = &control.app;
+    let stop = clusters::stop(app, &test_actor(), &shop).await.unwrap();
+    control.await_success(&stop).await.unwrap();
+    let topology = mainstay_world::topology(app, "shop").await.unwrap();
+    let removal = RemoveNode { node: topology.replicas().next().unwrap().id.clone() };
+    let generation = app.runner.last_generation().await.unwrap();
+    app.agent.perform(OperationId::new().as_str(), generation, &removal, |_| {}).await.unwrap();
+
+    let start = clusters::start(app, &test_actor(), &topology.cluster).await.unwrap();
+    control.await_success(&start).await.unwrap();
+    world.write(&shop, "after the start").unwrap();
+    let view = clusters::show(app, &cluster(app, "shop").await.unwrap()).await.unwrap();
+    let remedies = clusters::remedies::find(app, &view).await.unwrap();
+    assert_eq!(remedies[0].title, "Rebuild shop-2");
+    control.close().await;
 }

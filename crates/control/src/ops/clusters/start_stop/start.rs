@@ -23,7 +23,7 @@ use crate::{
 use mainstay_model::{
     ErrorCode, Result,
     cluster::DesiredState,
-    node::{EngineState, Node, NodeRole},
+    node::{EngineState, Node, NodeObservation, NodeRole},
     output,
 };
 use mainstay_operations::{LockMode, Operation, StepContext, Tx, Wording, steps};
@@ -73,7 +73,11 @@ impl Operation for StartCluster {
             Effect::StartPrimary => start_primary(cx, &topology, state).await,
             Effect::OpenEndpoint => open_endpoint(cx, &topology).await,
             Effect::StartReplicas => start_replicas(cx, &topology).await,
-            Effect::WaitRunning => node_steps::wait_running(cx, &state.cluster).await,
+            Effect::WaitRunning => {
+                let is_awaited =
+                    |node: &Node, seen: &NodeObservation| !needs_resync(&topology, node, seen);
+                node_steps::wait_for(cx, &state.cluster, &is_awaited).await
+            }
         }
     }
 
@@ -226,6 +230,22 @@ async fn open_endpoint(cx: &StepContext<App>, topology: &Topology) -> Result<()>
     store::commit(tx).await
 }
 
+/// Whether the node is a replica without data. No start helps it, and the cluster's status advises
+/// its resync.
+fn needs_resync(topology: &Topology, node: &Node, seen: &NodeObservation) -> bool {
+    !topology.cluster.has_own_failover() && !topology.is_primary(node) && seen.needs_data()
+}
+
+/// Probes the cluster, and returns the replicas that have data and whose host answers.
+async fn startable_replicas<'a>(app: &App, topology: &'a Topology) -> Result<Vec<&'a Node>> {
+    probe::probe_cluster(app, topology).await?;
+    let is_startable = |node: &&Node| {
+        !app.agent.is_unreachable(node.host.as_ref())
+            && !needs_resync(topology, node, &app.observed(&node.id))
+    };
+    Ok(topology.replicas().filter(is_startable).collect())
+}
+
 /// Starts all replicas at once; one whose host does not answer is started when that is back. If the
 /// engine has its own failover, the nodes are started one after the other.
 async fn start_replicas(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
@@ -238,11 +258,8 @@ async fn start_replicas(cx: &StepContext<App>, topology: &Topology) -> Result<()
         )
         .await;
     }
-    let plans = topology
-        .replicas()
-        .filter(|n| !cx.app.agent.is_unreachable(n.host.as_ref()))
-        .map(|n| topology.plan(n))
-        .collect::<Result<Vec<_>>>()?;
+    let replicas = startable_replicas(&cx.app, topology).await?;
+    let plans = replicas.into_iter().map(|node| topology.plan(node)).collect::<Result<Vec<_>>>()?;
     futures::future::try_join_all(plans.into_iter().map(|plan| call_agent(cx, StartNode { plan })))
         .await
         .map(drop)
