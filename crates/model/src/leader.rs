@@ -158,6 +158,13 @@ impl LeaderRecord {
         !self.paused && matches!(self.phase, LeaderPhase::Held | LeaderPhase::Open)
     }
 
+    /// Whether a node has taken the primary role, but may not be promoted yet, or has no replica
+    /// that follows it yet.
+    pub fn is_takeover_unfinished(&self) -> bool {
+        let is_alone = !self.replaced.is_empty() && self.candidates.is_empty();
+        self.has_leader() && (self.phase == LeaderPhase::Held || is_alone)
+    }
+
     /// Whether a replica may take over from a primary that does not answer: there is a candidate,
     /// and either replication is asynchronous or the candidates have every acknowledged write.
     pub fn allows_takeover(&self) -> bool {

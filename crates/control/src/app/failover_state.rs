@@ -63,6 +63,10 @@ pub struct StoredFailover {
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     #[serde(rename = "to_release")]
     pub to_unfence: BTreeSet<NodeId>,
+    /// New primaries whose takeover a rebuild of etcd has cut short. The next start of their
+    /// cluster promotes them, and connects the replicas to them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub to_promote: BTreeSet<NodeId>,
     /// The last failover of each cluster that the agents performed without the control plane.
     pub takeovers: BTreeMap<ClusterId, Takeover>,
 }

@@ -101,6 +101,8 @@ pub struct FailoverFacts<'a> {
     /// The last known position of the primary.
     pub position: Option<LastKnownPosition>,
     pub candidates: Vec<Candidate<'a>>,
+    /// Whether replicas are no candidates because they may lack acknowledged writes.
+    pub has_unproven_replicas: bool,
     /// The most data that an automatic failover may lose.
     pub max_loss_bytes: u64,
     pub now: Time,
@@ -137,6 +139,9 @@ pub fn decide<'a>(facts: &FailoverFacts<'a>) -> FailoverDecision<'a> {
         Some(node) => return FailoverDecision::Promote(node),
         // The replica may be starting too.
         None if !is_permanent => return FailoverDecision::Wait,
+        None if refusals.is_empty() && facts.has_unproven_replicas => {
+            "no replica is known to have every acknowledged write".into()
+        }
         None if refusals.is_empty() => "no replica is connected to it".into(),
         None => refusals.into_iter().filter_map(Result::err).collect::<Vec<_>>().join("; "),
     };
@@ -345,6 +350,7 @@ mod tests {
                     outage,
                     position: None,
                     candidates,
+                    has_unproven_replicas: false,
                     max_loss_bytes: MAX,
                     now: at(second),
                 })
@@ -437,6 +443,7 @@ mod tests {
                 outage: gone.clone(),
                 position: position.clone(),
                 candidates,
+                has_unproven_replicas: false,
                 max_loss_bytes: MAX,
                 now: at(2),
             };
@@ -467,6 +474,7 @@ mod tests {
             ]),
             position: Some((position("h", 1), at(0))),
             candidates,
+            has_unproven_replicas: false,
             max_loss_bytes: MAX,
             now: at(2),
         };

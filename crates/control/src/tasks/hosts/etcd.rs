@@ -3,7 +3,8 @@
 //! A single member is never replaced: etcd is rebuilt empty, as all its contents can be recreated.
 //! That needs every host, because one that is left out could act on an old leader record. First all
 //! hosts stop using etcd, so that no failover can begin. Then the leader records that they have
-//! seen are stored. Only then does the new etcd start.
+//! seen are stored. Only then does the new etcd start. The agents forget a takeover that is under
+//! way, so a start of the cluster finishes it.
 //!
 //! Each rebuild begins a new *incarnation* of etcd, with a higher number. A cluster's *leader
 //! record* in etcd names its primary.
@@ -26,6 +27,7 @@ use mainstay_model::{
     leader::{CoordinationConfig, LeaderRecord, ReplacedPrimary},
     node::{EngineState, Node, NodeRole},
 };
+use mainstay_operations::Tx;
 use mainstay_rpc::verbs::{CheckEtcd, ListLeaders, SetCoordination};
 use mainstay_store as store;
 use std::collections::BTreeSet;
@@ -209,6 +211,22 @@ async fn record_running_primary(
     leaders::record_failovers(app, &cluster.id, &record).await
 }
 
+/// Makes a start due for each cluster whose new primary the agents have chosen, but not put into
+/// service. The system cluster has finished its takeover, or this write could not be made.
+async fn schedule_unfinished_takeovers(app: &App, tx: &mut Tx) -> Result<()> {
+    for mut cluster in store::clusters::all_alive(tx).await? {
+        let Some(value) = app.failover.leader_record(&cluster.id) else { continue };
+        let primary = value.record.last_primary.clone();
+        let is_recorded = cluster.primary.as_ref() == Some(&primary);
+        if value.record.is_takeover_unfinished() && is_recorded && !cluster.is_system() {
+            cluster.setup.is_start_due = true;
+            store::clusters::update(tx, &cluster).await?;
+            leaders::change_in(tx, |stored| _ = stored.to_promote.insert(primary)).await?;
+        }
+    }
+    Ok(())
+}
+
 /// Replaces etcd with a new, empty incarnation, in the steps that the module's header describes.
 /// The hosts get the new settings afterwards, from [`all`].
 async fn rebuild(
@@ -272,6 +290,7 @@ async fn rebuild(
     let incarnation =
         app.now().micros().max(before.coordination.incarnation.max(last_incarnation) + 1);
     let mut tx = app.store.begin_write().await?;
+    schedule_unfinished_takeovers(app, &mut tx).await?;
     let primaries = store::clusters::all_alive(&mut tx)
         .await?
         .into_iter()

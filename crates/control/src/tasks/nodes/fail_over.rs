@@ -13,7 +13,7 @@ use crate::{
         },
         hosts,
         monitoring::{alerts, probe},
-        nodes::multi_primary,
+        nodes::{leaders, multi_primary},
     },
     tasks::interrupt,
 };
@@ -215,6 +215,18 @@ async fn redirect_clients(app: &App, topology: &Topology, failed: &NodeId) -> Re
     Ok(())
 }
 
+/// Whether replication is synchronous, and it is up to the agents to prove that a replica has every
+/// acknowledged write. After a rebuild of etcd they cannot, until the primary has served again.
+async fn is_guarded_by_etcd(app: &App, cluster: &Cluster) -> Result<bool> {
+    Ok(match app.failover.leader_record(&cluster.id) {
+        Some(value) => !value.record.paused && value.record.replication != ReplicationMode::Async,
+        None => {
+            leaders::load_state(app).await?.coordination.has_etcd()
+                && leaders::replication_mode(app, cluster).await? != ReplicationMode::Async
+        }
+    })
+}
+
 async fn failover_facts<'a>(
     app: &App,
     topology: &'a Topology,
@@ -225,9 +237,7 @@ async fn failover_facts<'a>(
     let measured = hosts::measure(app, topology.replicas().collect()).await?.0.nodes;
     // With synchronous replication, only a replica on the old primary's host can get the writes
     // that it lacks.
-    let is_sync = app.failover.leader_record(&cluster.id).is_some_and(|value| {
-        !value.record.paused && value.record.replication != ReplicationMode::Async
-    });
+    let is_sync = is_guarded_by_etcd(app, cluster).await?;
     let may_take_over = |node: &&Node| {
         (!is_sync || node.host == primary.host) && !hosts::shutdowns::is_under_way(app, &node.host)
     };
@@ -244,6 +254,7 @@ async fn failover_facts<'a>(
         outage,
         position: app.probes.last_position(&primary.id),
         candidates: topology.replicas().filter(may_take_over).map(candidate).collect(),
+        has_unproven_replicas: is_sync && topology.replicas().any(|node| node.host != primary.host),
         max_loss_bytes: app.options.promote_max_lag_bytes,
         now: app.now(),
     })

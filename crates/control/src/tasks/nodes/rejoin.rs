@@ -10,7 +10,7 @@ use crate::{
 use mainstay_model::{
     ErrorKind, NodeId, OptionalExtension, Result,
     cluster::DesiredState,
-    node::{EngineState, Node},
+    node::{EngineState, Node, NodeRole},
 };
 use mainstay_operations::LockMode;
 use mainstay_rpc::verbs::GetNodeUsage;
@@ -50,7 +50,8 @@ async fn try_rejoin(app: &App, node: &Node) -> Result<()> {
     };
     let is_serving = cluster.desired_state == DesiredState::Running
         && cluster.phase.is_none()
-        && app.observed(&primary.id).state == EngineState::Ready;
+        && app.observed(&primary.id).state == EngineState::Ready
+        && app.observed(&primary.id).role == Some(NodeRole::Primary);
     if !is_serving
         || primary.id == node.id
         || !has_known_data(node)

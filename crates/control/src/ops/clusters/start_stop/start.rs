@@ -27,7 +27,9 @@ use mainstay_model::{
     output,
 };
 use mainstay_operations::{LockMode, Operation, StepContext, Tx, Wording, steps};
-use mainstay_rpc::verbs::{EnsureAccounts, FenceNode, ReleaseFence, StartNode};
+use mainstay_rpc::verbs::{
+    EnsureAccounts, FenceNode, FollowPrimary, PromoteReplica, ReleaseFence, StartNode,
+};
 use mainstay_store as store;
 use serde::Serialize;
 
@@ -159,7 +161,29 @@ async fn start_primary(
         state.wanted_before = Some(DesiredState::Running);
         cold_start::start_replicas_if_possible(cx, topology).await?;
     }
-    started
+    started?;
+    finish_takeover(cx, topology).await
+}
+
+/// Promotes the primary and connects the replicas to it, if a rebuild of etcd has kept the agents
+/// from that. A replica that cannot follow must not keep clients out.
+async fn finish_takeover(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
+    let stored = leaders::load_state(&cx.app).await?;
+    let Some(primary) = topology.primaries().find(|node| stored.to_promote.contains(&node.id))
+    else {
+        return Ok(());
+    };
+    // The replicas include the replaced primary, as its rewind needs the WAL from now on.
+    let replicas = topology.non_primaries().filter_map(|node| topology.peer(node).ok()).collect();
+    call_agent(cx, PromoteReplica { plan: topology.plan(primary)?, replicas }).await?;
+    for replica in startable_replicas(&cx.app, topology).await? {
+        let verb =
+            FollowPrimary { plan: topology.plan(replica)?, upstream: topology.peer(primary)? };
+        if let Err(e) = call_agent(cx, verb).await {
+            tracing::warn!(inside = e.internal_detail, "{} does not replicate: {e}", replica.name);
+        }
+    }
+    leaders::change(&cx.app, |stored| _ = stored.to_promote.remove(&primary.id)).await
 }
 
 /// Makes the agents fence (bar from starting) exactly the nodes that are recorded as fenced. An

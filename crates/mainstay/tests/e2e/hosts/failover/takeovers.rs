@@ -17,6 +17,8 @@ use crate::{
 use mainstay_testkit::until;
 use rustix::process::Signal;
 use std::{
+    fs::Permissions,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     thread::sleep,
     time::Duration,
@@ -115,6 +117,37 @@ fn the_primary_stays_through_the_loss_of_etcd_but_not_of_its_agent() {
     signal(&agent, Signal::CONT);
     mend(m, "valkey-1", &b.data);
     checked.assert_passes();
+}
+
+#[test]
+fn a_takeover_is_finished_after_a_rebuild_of_etcd() {
+    let Some((fleet, checked)) = begin("postgres", false) else { return };
+    let Fleet { m, b, c, .. } = &fleet;
+    // A promotion fails while PostgreSQL cannot create replication slots.
+    let nodes = [m.data(), c.data.clone()].map(|data| std::fs::read_dir(data.join("nodes")));
+    let nodes = nodes.into_iter().flat_map(Result::unwrap).map(|node| node.unwrap().path());
+    let nodes = nodes.filter(|node| node.join("data").is_dir());
+    let slot_dirs = Vec::from_iter(nodes.map(|node| node.join("data/pg_replslot")));
+    let set_mode = |mode| {
+        for dir in &slot_dirs {
+            std::fs::set_permissions(dir, Permissions::from_mode(mode)).unwrap();
+        }
+    };
+    set_mode(0o500);
+    let old = checked.primary();
+    checked.load.note_fault("etcd is rebuilt before the new primary is promoted");
+    b.set_link_up(false);
+    until("a replica has the role", || !placement(m, "postgres").contains("@b*"));
+    b.set_link_up(true);
+    until("the rebuild is accepted", || m.try_cli(&["coordination", "rebuild"]).code == 0);
+    until("etcd runs anew", || {
+        m.cli(&["coordination", "show"])["sentence"] == "etcd runs on three hosts"
+    });
+    assert_eq!(checked.load.next_primary(Duration::from_secs(2)), None);
+    set_mode(0o700);
+    checked.wait_for_other_than(&old);
+    wait_for_candidates(m, "postgres", 2);
+    assert_eq!(checked.assert_passes().lost, 0);
 }
 
 #[test]
