@@ -74,6 +74,10 @@ pub trait AckGrants: Send + Sync {
     /// Waits until the replica has applied every write that it has ever acknowledged, so that no
     /// restart can lose one. Readers whose locks are in the way are disconnected.
     async fn apply_received(&self, node: &Node) -> Result<()>;
+
+    /// Returns how far a disconnected replica has received, if it has not caught up since its
+    /// start. It may have acknowledged more before.
+    async fn position_after_restart(&self, node: &Node) -> Result<Option<WalPosition>>;
 }
 
 /// Reads and changes a replica's connection to `primary`. A node that does not follow that address

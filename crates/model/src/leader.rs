@@ -298,8 +298,13 @@ pub const ETCD_PEER_PORT: u16 = 8423;
 pub enum ElectionReply {
     /// The node is the old primary itself, and no client reaches it.
     Primary,
+    /// The node is the old primary, and its data was deleted.
+    PrimaryWithoutData,
     /// The node is a replica, and has the data up to this position.
     Replica(WalPosition),
+    /// The node is a replica with the data up to this position. A restart may have discarded later
+    /// writes that it had acknowledged.
+    RestartedReplica(WalPosition),
 }
 
 /// A primary's lease as the gateway (the proxy for clients) enforces it: connections to the node at

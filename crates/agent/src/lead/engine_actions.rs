@@ -16,7 +16,7 @@ use mainstay_drivers::{
 use mainstay_gateway::boot_time;
 use mainstay_model::{
     Error, ErrorCode, NodeId, Result,
-    leader::{ClusterMembers, MemberNode, ReplicationMode},
+    leader::{ClusterMembers, ElectionReply, MemberNode, ReplicationMode},
     node::{EngineState, NodeRole, WalPosition},
 };
 use mainstay_rpc::{
@@ -189,9 +189,43 @@ impl Agent {
         }
     }
 
+    /// Returns the old primary's answer in an election. Without its data it must not get the role
+    /// back, as no replica could take over afterwards. It gives no answer while its whole directory
+    /// is missing, because that volume may be mounted again.
+    pub(crate) async fn reply_as_old_primary(&self, id: &NodeId) -> Result<Option<ElectionReply>> {
+        let record = self.registry.get(id)?;
+        if self.detect_data_loss(&record).await.is_none() {
+            return Ok(Some(ElectionReply::Primary));
+        }
+        let is_mounted = self.volumes.verified_root(&record.plan).is_ok();
+        Ok(is_mounted.then_some(ElectionReply::PrimaryWithoutData))
+    }
+
+    /// Returns the answer of a replica that is cut off from the old primary.
+    pub(crate) async fn reply_as_replica(&self, id: &NodeId) -> Result<ElectionReply> {
+        let record = self.registry.get(id)?;
+        if let Some(grants) = self.ack_grants(&record.plan.engine)
+            && should_serve(&record)
+            && !self.is_async(&record)
+            && let Some(position) =
+                with_timeout(grants.position_after_restart(&self.node(&record.plan).await?)).await?
+        {
+            return Ok(ElectionReply::RestartedReplica(position));
+        }
+        self.wait_for_final_position(id).await.map(ElectionReply::Replica)
+    }
+
+    /// Whether the leader key of the node's cluster says that replication is asynchronous.
+    fn is_async(&self, record: &Record) -> bool {
+        self.failover
+            .leadership(&record.plan.cluster)
+            .and_then(|leadership| leadership.seen)
+            .is_some_and(|seen| seen.record.replication == ReplicationMode::Async)
+    }
+
     /// Returns the final position of a replica, once it has noticed that it is cut off and its
     /// position no longer changes.
-    pub(crate) async fn wait_for_final_position(&self, id: &NodeId) -> Result<WalPosition> {
+    async fn wait_for_final_position(&self, id: &NodeId) -> Result<WalPosition> {
         let record = self.registry.get(id)?;
         let engine = self.engine(&record.plan.engine)?;
         let position_if_cut_off = async || {
@@ -204,11 +238,7 @@ impl Agent {
             })
         };
         // In `async` mode, a replica that needs grants does not know what it has confirmed.
-        let is_async = self
-            .failover
-            .leadership(&record.plan.cluster)
-            .and_then(|leadership| leadership.seen)
-            .is_some_and(|seen| seen.record.replication == ReplicationMode::Async);
+        let is_async = self.is_async(&record);
         let synchronous = engine.capabilities().synchronous;
         let synchronous = synchronous.filter(|engine| !is_async || engine.grants().is_none());
         let node = self.node(&record.plan).await?;

@@ -410,10 +410,10 @@ impl Agent {
         self.save_and_set_gates(&failover_node).await?;
         let as_primary = failover_node.machine.lock().as_sealed_primary();
         if as_primary.is_some() {
-            return Ok(as_primary);
+            return self.reply_as_old_primary(&verb.node).await;
         }
         // The request comes twice a second. On a busy host, concurrent probes would all time out.
         let Ok(_sealing) = failover_node.sealing.try_lock() else { return Ok(None) };
-        Ok(Some(ElectionReply::Replica(self.wait_for_final_position(&verb.node).await?)))
+        self.reply_as_replica(&verb.node).await.map(Some)
     }
 }

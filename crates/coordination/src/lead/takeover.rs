@@ -221,30 +221,48 @@ impl FailoverMachine {
     }
 }
 
-/// Chooses the new primary, with the bytes that are lost by that (`None` unless replication is
-/// asynchronous). If no candidate qualifies, the old primary may get the role back. Returns `None`
-/// while there are too few answers.
+/// Whether the position belongs to the data of the key's last primary.
+fn has_same_origin(key: &LeaderRecord, position: &WalPosition) -> bool {
+    // The first part of a history ID does not change with a promotion.
+    let origin = |position: &WalPosition| position.history.split('/').next().map(String::from);
+    key.position.as_ref().is_none_or(|last| origin(last) == origin(position))
+}
+
+/// Returns the positions of the candidates that may have forgotten acknowledged writes, if the old
+/// primary's data was deleted. What they have forgotten is then on another candidate or nowhere, so
+/// a takeover cannot lose it.
+fn restarted_positions(key: &LeaderRecord, answers: &BTreeMap<NodeId, ElectionReply>) -> Vec<u64> {
+    if answers.get(&key.last_primary) != Some(&ElectionReply::PrimaryWithoutData) {
+        return vec![];
+    }
+    let position_of = |candidate: &NodeId| match answers.get(candidate)? {
+        ElectionReply::RestartedReplica(at) if has_same_origin(key, at) => Some(at.bytes),
+        _ => None,
+    };
+    key.candidates.iter().filter_map(position_of).collect()
+}
+
+/// Chooses the new primary, with the bytes that it is known to lack (`None` if it has every
+/// acknowledged write). If no candidate qualifies, the old primary may get the role back. Returns
+/// `None` while there are too few answers.
 fn choose_successor(
     key: &LeaderRecord,
     members: &ClusterMembers,
     answers: &BTreeMap<NodeId, ElectionReply>,
     waited: u64,
 ) -> Option<(NodeId, Option<u64>)> {
-    // The first part of a history ID does not change with a promotion.
-    let origin = |position: &WalPosition| position.history.split('/').next().map(String::from);
     let position_of = |candidate: &NodeId| match answers.get(candidate)? {
-        ElectionReply::Replica(at)
-            if key.position.as_ref().is_none_or(|last| origin(last) == origin(at)) =>
-        {
+        ElectionReply::Replica(at) if has_same_origin(key, at) => {
             Some((candidate.clone(), at.bytes))
         }
         _ => None,
     };
     let positions: Vec<(NodeId, u64)> = key.candidates.iter().filter_map(position_of).collect();
+    let restarted = restarted_positions(key, answers);
     let is_async = key.replication == ReplicationMode::Async;
     // Any candidate may be the only one that has an acknowledged write.
-    let is_enough = key.allows_takeover()
-        && (positions.len() == key.candidates.len() || is_async && waited >= RETRY_MS);
+    let have_all_answered = positions.len() + restarted.len() == key.candidates.len();
+    let is_enough = key.allows_takeover() && (have_all_answered || is_async && waited >= RETRY_MS);
     let region = |node: &NodeId| members.nodes.get(node).map(|member| &member.region);
     // The most data wins, then a verified node, then one outside the old primary's region.
     let best = positions.into_iter().min_by_key(|(node, bytes)| {
@@ -252,11 +270,14 @@ fn choose_successor(
         (Reverse(*bytes), is_unverified, region(node) == region(&key.last_primary), node.clone())
     });
     let lost = |bytes: u64| {
-        is_async.then(|| key.position.as_ref().map_or(0, |last| last.bytes.saturating_sub(bytes)))
+        let lacking = key.position.as_ref().map_or(0, |last| last.bytes.saturating_sub(bytes));
+        (is_async || !restarted.is_empty()).then_some(lacking)
     };
+    let max_lost = if is_async { MAX_LOST_BYTES } else { 0 };
     let candidate = best
+        .filter(|(_, bytes)| restarted.iter().all(|other| other <= bytes))
         .map(|(node, bytes)| (node, lost(bytes)))
-        .filter(|(_, lost)| is_enough && *lost <= Some(MAX_LOST_BYTES));
+        .filter(|(_, lost)| is_enough && *lost <= Some(max_lost));
     let is_back = answers.get(&key.last_primary) == Some(&ElectionReply::Primary)
         && (waited >= CANDIDATES_TIMEOUT_MS || !key.allows_takeover());
     candidate.or_else(|| is_back.then(|| (key.last_primary.clone(), None)))
@@ -266,6 +287,49 @@ fn choose_successor(
 mod tests {
     use super::*;
     use mainstay_model::ClusterId;
+
+    fn members(unverified: &[NodeId]) -> ClusterMembers {
+        ClusterMembers {
+            cluster: ClusterId::new(),
+            nodes: BTreeMap::new(),
+            replication: ReplicationMode::Sync,
+            leaving: [].into(),
+            fenced: BTreeMap::new(),
+            unverified: unverified.iter().cloned().collect(),
+            starts_alone: false,
+        }
+    }
+
+    #[test]
+    fn a_restarted_replica_allows_a_takeover_only_if_no_node_has_more_than_the_successor() {
+        use ElectionReply::{Primary, PrimaryWithoutData, Replica, RestartedReplica};
+        let [old, first, second] = [(); 3].map(|()| NodeId::new());
+        let at = |bytes| WalPosition::from_bytes("h", "", bytes);
+        let key = LeaderRecord {
+            candidates: [first.clone(), second.clone()].into(),
+            candidate_has_all_writes: true,
+            position: Some(at(8)),
+            ..LeaderRecord::with_primary(&old, 1, ReplicationMode::Sync)
+        };
+        let deleted = || Some(PrimaryWithoutData);
+        let restarted = |bytes| Some(RestartedReplica(at(bytes)));
+        let intact = |bytes| Some(Replica(at(bytes)));
+        for (replies, expected) in [
+            ([deleted(), intact(9), restarted(9)], Some((&first, Some(0)))),
+            ([deleted(), intact(9), intact(10)], Some((&second, None))),
+            ([deleted(), intact(9), restarted(10)], None),
+            ([deleted(), intact(7), restarted(7)], None),
+            ([deleted(), restarted(9), restarted(9)], None),
+            ([deleted(), intact(9), None], None),
+            ([None, intact(9), restarted(5)], None),
+            ([Some(Primary), intact(9), restarted(5)], Some((&old, None))),
+        ] {
+            let answers = [&old, &first, &second].into_iter().cloned().zip(replies);
+            let answers = answers.filter_map(|(node, reply)| Some((node, reply?))).collect();
+            let chosen = choose_successor(&key, &members(&[]), &answers, CANDIDATES_TIMEOUT_MS);
+            assert_eq!(chosen, expected.map(|(node, lost)| (node.clone(), lost)), "{answers:?}");
+        }
+    }
 
     #[test]
     fn an_unverified_candidate_takes_over_only_if_it_has_more() {
@@ -277,15 +341,7 @@ mod tests {
             candidate_has_all_writes: true,
             ..LeaderRecord::with_primary(&NodeId::new(), 1, ReplicationMode::Sync)
         };
-        let members = ClusterMembers {
-            cluster: ClusterId::new(),
-            nodes: BTreeMap::new(),
-            replication: ReplicationMode::Sync,
-            leaving: [].into(),
-            fenced: BTreeMap::new(),
-            unverified: [rewound.clone()].into(),
-            starts_alone: false,
-        };
+        let members = members(std::slice::from_ref(&rewound));
         let at = |bytes| ElectionReply::Replica(WalPosition::from_bytes("h", "", bytes));
         for (bytes, expected) in [(9, &verified), (10, &rewound)] {
             let answers = BTreeMap::from([(rewound.clone(), at(bytes)), (verified.clone(), at(9))]);

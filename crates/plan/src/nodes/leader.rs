@@ -120,9 +120,19 @@ impl Takeover {
     }
 }
 
+/// Whether the election has given the role back to the old primary, which does not serve yet.
+fn is_role_returned(facts: &LeaderFacts, key: &LeaderRecord) -> bool {
+    matches!(key.phase, LeaderPhase::Elected | LeaderPhase::Held)
+        && facts.cluster.primary.as_ref() == Some(&key.node)
+        && facts.last.is_none_or(|last| last.epoch != key.epoch)
+}
+
 /// The takeover that the key shows as under way, if any.
 fn running_takeover(facts: &LeaderFacts) -> Option<Takeover> {
     let key = facts.key.filter(|key| !key.paused && key.phase != LeaderPhase::Open)?;
+    if is_role_returned(facts, key) {
+        return None;
+    }
     let name = |id: &NodeId| {
         facts.nodes.iter().find(|(node, _)| node.id == *id).map(|(node, _)| node.name.clone())
     };
@@ -219,6 +229,10 @@ fn takeover_obstacle(facts: &LeaderFacts) -> Option<Message> {
         (_, None) => Some(
             "failover is paused during an operation and for some seconds after it, or until \
              the primary answers"
+                .into(),
+        ),
+        (_, Some(key)) if is_role_returned(facts, key) => Some(
+            "the primary is down, and keeps its role because no replica is known to have its writes"
                 .into(),
         ),
         (_, Some(key)) if key.phase != LeaderPhase::Open => {

@@ -22,8 +22,9 @@ use mainstay_model::{
     ActionKind, Error, ErrorKind, Message, NodeId, Result, Time,
     alert::{AlertCondition, AlertKind},
     cluster::{Cluster, DesiredState, LastFailover},
-    leader::ReplicationMode,
+    leader::{LeaderPhase, ReplicationMode},
     node::{EngineState, Node, NodeObservation},
+    remedy,
 };
 use mainstay_operations::{ExecutionStatus, LockMode, Operation};
 use mainstay_store as store;
@@ -146,11 +147,17 @@ async fn check_cluster(
         return redirect_clients(app, &topology, primary).await.map(|()| PrimaryAlert::Clear);
     }
     // With a leader record, the agents replace the primary.
-    if app.failover.leader_record(&cluster.id).is_some_and(|value| {
-        !value.record.paused
-            && (value.record.allows_takeover() || value.record.last_primary != *primary)
-    }) {
-        return Ok(PrimaryAlert::Unchanged);
+    if let Some(record) = app.failover.leader_record(&cluster.id).map(|value| value.record)
+        && !record.paused
+        && (record.allows_takeover() || record.last_primary != *primary)
+    {
+        // Only a replica can end this election, and none may ever qualify.
+        let is_stranded =
+            record.phase == LeaderPhase::Electing && app.observed(primary).is_data_lost;
+        return Ok(match is_stranded {
+            true => PrimaryAlert::Lost(describe_stranded(cluster, topology.primary()?)),
+            false => PrimaryAlert::Unchanged,
+        });
     }
     if hosts::shutdowns::keeps_primary(app, &topology) {
         return Ok(PrimaryAlert::Unchanged);
@@ -172,6 +179,16 @@ async fn check_cluster(
         }
         FailoverDecision::NeedsUser(message) => Ok(PrimaryAlert::Lost(message)),
     }
+}
+
+fn describe_stranded(cluster: &Cluster, primary: &Node) -> String {
+    format!(
+        "{}, the primary of {}, has no data. A replica takes over when all replicas answer and \
+         one is known to have all their writes; {}",
+        primary.name,
+        cluster.name,
+        remedy::repair_hint(cluster.name.as_str())
+    )
 }
 
 /// Whether a failover of the cluster is running. It is already recorded as the last failover, so

@@ -66,6 +66,20 @@ impl AckGrants for MariaDb {
         // An empty relay log may also be one that was discarded meanwhile.
         confirmed_position(node).await.map(drop)
     }
+
+    async fn position_after_restart(&self, node: &Node) -> Result<Option<WalPosition>> {
+        let vendor = dialect(node).vendor;
+        let mut session = admin_session(node).await?;
+        let status = read_replica_status(&mut session, vendor).await?;
+        let Some(status) = status.filter(|status| field(status, "Slave_IO_Running") != "Yes")
+        else {
+            return Ok(None);
+        };
+        if has_caught_up(&mut session, vendor).await? {
+            return Ok(None);
+        }
+        read_received(&mut session, vendor, &status).await.map(Some)
+    }
 }
 
 struct Link {

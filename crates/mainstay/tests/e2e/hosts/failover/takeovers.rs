@@ -14,7 +14,7 @@ use crate::{
         lease, unpacked_dir,
     },
 };
-use mainstay_testkit::until;
+use mainstay_testkit::{saw, until};
 use rustix::process::Signal;
 use std::{
     fs::Permissions,
@@ -185,6 +185,54 @@ fn strict_writes_wait_for_a_replica_and_operations_leave_failover_working() {
     b.start(m);
     wait_for_candidates(m, shop, 1);
     assert_eq!(write.join().unwrap().trim(), successor);
+}
+
+/// Returns the sentence about the writes that the takeover has lost.
+fn takes_over_once_all_replicas_answer(engine: &'static str, program: &str) -> Option<String> {
+    let (mut fleet, checked) = begin(engine, false)?;
+    let Fleet { m, b, c, .. } = &mut fleet;
+    let old = checked.primary();
+    checked.load.note_fault("a replica loses power, and then the primary its data");
+    c.cut_power();
+    sleep(Duration::from_secs(1));
+    let servers = b.pids_by_name(program);
+    signal(&servers, Signal::STOP);
+    for node in std::fs::read_dir(b.data.join("nodes")).unwrap().flatten() {
+        files(&node.path().join("data"))
+            .iter()
+            .for_each(|file| std::fs::remove_file(file).unwrap());
+    }
+    signal(&servers, Signal::KILL);
+    until("it is told", || {
+        saw(m.cli(&["alert", "list"]).to_string()).contains("when all replicas answer")
+    });
+    sleep(lease());
+    assert!(placement(m, engine).contains("@b*"), "{}", placement(m, engine));
+    c.start(m);
+    until("a replica has the role", || !placement(m, engine).contains("@b*"));
+    checked.wait_for_other_than(&old);
+    wait_for_candidates(m, engine, 2);
+    let shown = m.cli(&["cluster", "show", engine, "--explain-failover"]);
+    assert_eq!(checked.assert_passes().lost, 0);
+    Some(shown["timeline"].to_string())
+}
+
+#[test]
+fn postgres_takes_over_from_a_primary_without_data() {
+    let Some(told) = takes_over_once_all_replicas_answer("postgres", "postgres") else { return };
+    assert!(told.contains("No acknowledged write was lost"), "{told}");
+}
+
+#[test]
+fn mariadb_takes_over_from_a_primary_without_data() {
+    let Some(told) = takes_over_once_all_replicas_answer("mariadb", "mariadbd") else { return };
+    assert!(!told.contains("No acknowledged write was lost"), "{told}");
+}
+
+#[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn mysql_takes_over_from_a_primary_without_data() {
+    takes_over_once_all_replicas_answer("mysql", "mysqld");
 }
 
 fn survives_a_power_cut(engine: &'static str, (mut fleet, checked): (Fleet, CheckedLoad)) {
