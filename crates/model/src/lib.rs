@@ -24,6 +24,7 @@ pub mod control_plane_key;
 pub mod credentials;
 pub mod db_user;
 pub mod disk;
+pub mod election;
 pub mod engine;
 pub mod error;
 mod error_code;

@@ -10,19 +10,16 @@ use super::{
     AFTER_OUTAGE_MS, Action, ETCD_FRESH_MS, Engine, EngineAction, FailoverMachine, RETRY_MS,
 };
 use mainstay_model::{
-    NodeId,
+    NodeId, election,
     leader::{
         ClusterMembers, ElectionReply, FailoverTimings, LeaderPhase, LeaderRecord, ReplacedPrimary,
         ReplicationMode,
     },
-    node::WalPosition,
 };
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::collections::BTreeMap;
 
 /// The old primary gets the role back if the candidates have not answered after this long.
 const CANDIDATES_TIMEOUT_MS: u64 = 2_000;
-/// In `async` mode, a replica that lacks more than this does not take over.
-const MAX_LOST_BYTES: u64 = 64 << 20;
 
 #[derive(Default)]
 pub(super) struct State {
@@ -221,27 +218,6 @@ impl FailoverMachine {
     }
 }
 
-/// Whether the position belongs to the data of the key's last primary.
-fn has_same_origin(key: &LeaderRecord, position: &WalPosition) -> bool {
-    // The first part of a history ID does not change with a promotion.
-    let origin = |position: &WalPosition| position.history.split('/').next().map(String::from);
-    key.position.as_ref().is_none_or(|last| origin(last) == origin(position))
-}
-
-/// Returns the positions of the candidates that may have forgotten acknowledged writes, if the old
-/// primary's data was deleted. What they have forgotten is then on another candidate or nowhere, so
-/// a takeover cannot lose it.
-fn restarted_positions(key: &LeaderRecord, answers: &BTreeMap<NodeId, ElectionReply>) -> Vec<u64> {
-    if answers.get(&key.last_primary) != Some(&ElectionReply::PrimaryWithoutData) {
-        return vec![];
-    }
-    let position_of = |candidate: &NodeId| match answers.get(candidate)? {
-        ElectionReply::RestartedReplica(at) if has_same_origin(key, at) => Some(at.bytes),
-        _ => None,
-    };
-    key.candidates.iter().filter_map(position_of).collect()
-}
-
 /// Chooses the new primary, with the bytes that it is known to lack (`None` if it has every
 /// acknowledged write). If no candidate qualifies, the old primary may get the role back. Returns
 /// `None` while there are too few answers.
@@ -251,33 +227,12 @@ fn choose_successor(
     answers: &BTreeMap<NodeId, ElectionReply>,
     waited: u64,
 ) -> Option<(NodeId, Option<u64>)> {
-    let position_of = |candidate: &NodeId| match answers.get(candidate)? {
-        ElectionReply::Replica(at) if has_same_origin(key, at) => {
-            Some((candidate.clone(), at.bytes))
-        }
-        _ => None,
-    };
-    let positions: Vec<(NodeId, u64)> = key.candidates.iter().filter_map(position_of).collect();
-    let restarted = restarted_positions(key, answers);
-    let is_async = key.replication == ReplicationMode::Async;
-    // Any candidate may be the only one that has an acknowledged write.
-    let have_all_answered = positions.len() + restarted.len() == key.candidates.len();
-    let is_enough = key.allows_takeover() && (have_all_answered || is_async && waited >= RETRY_MS);
     let region = |node: &NodeId| members.nodes.get(node).map(|member| &member.region);
-    // The most data wins, then a verified node, then one outside the old primary's region.
-    let best = positions.into_iter().min_by_key(|(node, bytes)| {
-        let is_unverified = members.unverified.contains(node);
-        (Reverse(*bytes), is_unverified, region(node) == region(&key.last_primary), node.clone())
-    });
-    let lost = |bytes: u64| {
-        let lacking = key.position.as_ref().map_or(0, |last| last.bytes.saturating_sub(bytes));
-        (is_async || !restarted.is_empty()).then_some(lacking)
+    // Of equal candidates, a verified one wins, then one outside the old primary's region.
+    let rank = |node: &NodeId| {
+        (members.unverified.contains(node), region(node) == region(&key.last_primary))
     };
-    let max_lost = if is_async { MAX_LOST_BYTES } else { 0 };
-    let candidate = best
-        .filter(|(_, bytes)| restarted.iter().all(|other| other <= bytes))
-        .map(|(node, bytes)| (node, lost(bytes)))
-        .filter(|(_, lost)| is_enough && *lost <= Some(max_lost));
+    let candidate = election::winner(key, answers, waited >= RETRY_MS, rank);
     let is_back = answers.get(&key.last_primary) == Some(&ElectionReply::Primary)
         && (waited >= CANDIDATES_TIMEOUT_MS || !key.allows_takeover());
     candidate.or_else(|| is_back.then(|| (key.last_primary.clone(), None)))
@@ -286,7 +241,7 @@ fn choose_successor(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use mainstay_model::ClusterId;
+    use mainstay_model::{ClusterId, node::WalPosition};
 
     fn members(unverified: &[NodeId]) -> ClusterMembers {
         ClusterMembers {

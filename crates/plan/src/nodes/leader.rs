@@ -9,6 +9,7 @@
 use mainstay_model::{
     ActionKind, HostId, Message, NodeId, Time,
     cluster::{Cluster, DesiredState},
+    election,
     fleet::Host,
     leader::{FailoverTimings, LeaderPhase, LeaderRecord, ReplacedPrimary, ReplicationMode},
     node::{Node, PositionUnit},
@@ -209,17 +210,33 @@ pub struct LeaderFacts<'a> {
     pub disconnected: &'a [NodeId],
     /// Replicas that have stopped applying changes.
     pub broken: &'a [NodeId],
+    /// Nodes whose server is known not to run.
+    pub down: &'a [NodeId],
     /// The last takeover that has ended.
     pub last: Option<&'a Takeover>,
+}
+
+/// Returns why the agents' election would have no winner, if so.
+fn election_obstacle(facts: &LeaderFacts, key: &LeaderRecord) -> Option<&'static str> {
+    let is_reachable =
+        |id: &NodeId| facts.nodes.iter().any(|(node, answers)| node.id == *id && *answers);
+    let would_answer =
+        |id: &NodeId| is_reachable(id) && !facts.broken.contains(id) && !facts.down.contains(id);
+    if election::would_have_winner(key, would_answer) {
+        None
+    } else if !key.allows_takeover() || key.candidates.iter().all(|id| facts.broken.contains(id)) {
+        Some("no replica on another host is up to date")
+    } else if !key.candidates.iter().all(is_reachable) {
+        Some("the host of a replica does not answer")
+    } else {
+        Some("a replica that may have the latest writes is down, or has stopped applying changes")
+    }
 }
 
 /// Returns why no replica could take over now, if so.
 fn takeover_obstacle(facts: &LeaderFacts) -> Option<Message> {
     let complete_nodes: Vec<&Node> =
         facts.nodes.iter().map(|(node, _)| *node).filter(|node| node.phase.is_none()).collect();
-    let silent_candidates = |key: &LeaderRecord| {
-        facts.nodes.iter().filter(|(n, answers)| key.candidates.contains(&n.id) && !answers).count()
-    };
     match (
         failover_obstacle(facts.cluster, &complete_nodes, facts.etcd_answers.is_some()),
         facts.key.filter(|key| !key.paused),
@@ -238,19 +255,7 @@ fn takeover_obstacle(facts: &LeaderFacts) -> Option<Message> {
         (_, Some(key)) if key.phase != LeaderPhase::Open => {
             Some("a failover is under way, or waits for a host that does not answer".into())
         }
-        (_, Some(key))
-            if !key.allows_takeover()
-                || key.candidates.iter().all(|candidate| facts.broken.contains(candidate)) =>
-        {
-            Some("no replica on another host is up to date".into())
-        }
-        // If any one candidate may be the only one with an acknowledged write, all must answer.
-        (_, Some(key))
-            if silent_candidates(key) == key.candidates.len()
-                || key.candidate_has_all_writes && silent_candidates(key) > 0 =>
-        {
-            Some("the host of a replica does not answer".into())
-        }
+        (_, Some(key)) if let Some(why) = election_obstacle(facts, key) => Some(why.into()),
         _ if !keeps_majority(facts.etcd_survivors) => {
             Some(etcd_message("etcd would have no majority without that host"))
         }
@@ -285,6 +290,7 @@ pub fn forecast_failover(facts: &LeaderFacts) -> FailoverForecast {
             }
             _ if !answers => Some("its host does not answer".into()),
             _ if facts.broken.contains(&node.id) => rebuild("it has stopped applying changes"),
+            _ if facts.down.contains(&node.id) && obstacle.is_none() => Some("it is down".into()),
             None if facts.key.is_some_and(|key| !key.candidates.contains(&node.id)) => {
                 Some("it is not connected to the primary, or is behind".into())
             }
@@ -363,7 +369,78 @@ pub fn describe_takeover(cluster: &str, old: &str, new: &str, lost: &str) -> Str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use mainstay_model::Time;
+    use mainstay_model::{ClusterId, ProjectId};
+    use serde_json::json;
+
+    /// Forecasts for three nodes on three hosts, the first of which is the primary.
+    fn forecast_with(
+        replication: ReplicationMode,
+        change: impl FnOnce(&mut LeaderRecord, &mut Vec<NodeId>, &mut Vec<NodeId>),
+    ) -> FailoverForecast {
+        let id = ClusterId::new();
+        let address = json!({ "host": "127.0.0.1", "port": 1 });
+        let nodes: [Node; 3] = [1, 2, 3].map(|number| {
+            let node = json!({
+                "id": NodeId::new(), "cluster": id, "name": format!("shop-{number}"),
+                "number": number, "host": HostId::new(), "address": address, "created_at": Time(0),
+            });
+            serde_json::from_value(node).unwrap()
+        });
+        let cluster = json!({
+            "id": id, "project": ProjectId::new(), "name": "shop", "engine": "ledger",
+            "version": "1", "mode": "primary-replica", "wanted": "running", "protected": false,
+            "auto_failover": true, "settings": {}, "allow_list": [], "read_write": address,
+            "next_node": 4, "generation": 1, "created_at": Time(0), "primary": nodes[0].id,
+        });
+        let cluster: Cluster = serde_json::from_value(cluster).unwrap();
+        let mut key = LeaderRecord {
+            candidates: nodes[1..].iter().map(|node| node.id.clone()).collect(),
+            candidate_has_all_writes: replication != ReplicationMode::Async,
+            ..LeaderRecord::with_primary(&nodes[0].id, 1, replication)
+        };
+        let (mut broken, mut down) = (vec![], vec![]);
+        change(&mut key, &mut broken, &mut down);
+        forecast_failover(&LeaderFacts {
+            cluster: &cluster,
+            nodes: &Vec::from_iter(nodes.iter().map(|node| (node, true))),
+            replication,
+            waits: None,
+            key: Some(&key),
+            etcd_answers: Some(true),
+            etcd_survivors: &[],
+            disconnected: &[],
+            broken: &broken,
+            down: &down,
+            last: None,
+        })
+    }
+
+    #[test]
+    fn a_takeover_is_forecast_only_if_the_election_would_have_a_winner() {
+        use ReplicationMode::{Async, Sync};
+        // Each row has the mode, how many candidates are broken and down, and the forecast.
+        for (mode, broken, down, is_ready) in [
+            (Sync, 0, 0, true),
+            (Sync, 1, 0, false),
+            (Sync, 0, 1, false),
+            (Async, 1, 0, true),
+            (Async, 0, 1, true),
+            (Async, 1, 1, false),
+        ] {
+            let forecast = forecast_with(mode, |key, broken_nodes, down_nodes| {
+                broken_nodes.extend(key.candidates.iter().take(broken).cloned());
+                down_nodes.extend(key.candidates.iter().rev().take(down).cloned());
+            });
+            assert_eq!(forecast.is_ready, is_ready, "{mode:?} {broken} {down}");
+        }
+    }
+
+    #[test]
+    fn a_role_that_returns_to_the_primary_is_no_takeover() {
+        let forecast =
+            forecast_with(ReplicationMode::Sync, |key, _, _| key.phase = LeaderPhase::Held);
+        assert_eq!((forecast.takeover, forecast.is_ready), (None, false));
+    }
 
     #[test]
     fn a_takeover_needs_two_of_three_members_of_etcd() {

@@ -98,21 +98,16 @@ pub(crate) async fn forecast_failover(
         .primary
         .as_ref()
         .is_some_and(|id| app.with_observed(id, |seen| seen.state == EngineState::Ready));
-    let is_disconnected = |seen: &NodeObservation| {
-        is_primary_ready
-            && (seen.link_up == Some(false)
-                || matches!(seen.state, EngineState::Stopped | EngineState::Crashed))
+    let nodes_where = |matches: &dyn Fn(&NodeObservation) -> bool| {
+        let ids = nodes.iter().map(|node| node.id.clone());
+        Vec::from_iter(ids.filter(|id| app.with_observed(id, matches)))
     };
-    let disconnected: Vec<_> = nodes
-        .iter()
-        .map(|node| node.id.clone())
-        .filter(|id| app.with_observed(id, is_disconnected))
-        .collect();
-    let broken: Vec<_> = nodes
-        .iter()
-        .map(|node| node.id.clone())
-        .filter(|id| app.with_observed(id, |seen| seen.apply_error.is_some()))
-        .collect();
+    let is_down =
+        |seen: &NodeObservation| matches!(seen.state, EngineState::Stopped | EngineState::Crashed);
+    let down = nodes_where(&is_down);
+    let disconnected =
+        nodes_where(&|seen| is_primary_ready && (seen.link_up == Some(false) || is_down(seen)));
+    let broken = nodes_where(&|seen| seen.apply_error.is_some());
     let primary = nodes.iter().find(|node| cluster.primary.as_ref() == Some(&node.id));
     let survives = |member: &HostId| {
         // Nodes name the first host as `None`.
@@ -130,6 +125,7 @@ pub(crate) async fn forecast_failover(
         nodes: &nodes,
         disconnected: &disconnected,
         broken: &broken,
+        down: &down,
         last: stored.takeovers.get(&cluster.id),
         replication: replication_mode(app, cluster).await?,
         waits: cluster
