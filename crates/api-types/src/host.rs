@@ -312,6 +312,12 @@ pub struct HighAvailability {
     pub moves_to: Option<String>,
     /// The hosts that have a copy of Mainstay's own database.
     pub hosts: Vec<HighAvailabilityHost>,
+    /// Version of PostgreSQL that has Mainstay's own database. `null` unless the state is `on`.
+    pub version: Option<String>,
+    /// When that PostgreSQL and etcd are patched. `null` if they have no window.
+    pub maintenance_window: Option<crate::MaintenanceWindow>,
+    /// What happened in the last window. `null` before the first.
+    pub last_maintenance: Option<crate::LastMaintenance>,
 }
 
 /// A host that has a copy of Mainstay's own database.
@@ -336,6 +342,13 @@ pub struct ChangeHighAvailability {
     /// `true` moves Mainstay's own database to a cluster on three of its hosts, and `false` back to
     /// a file.
     pub enabled: bool,
+    /// Days and time in which Mainstay patches its own PostgreSQL and etcd, such as
+    /// `sun 03:00-05:00`, which is the default. Only with `enabled`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub window: Option<String>,
+    /// Time zone of the window. Default: the time zone of the Mainstay server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
 }
 
 /// A member of etcd.

@@ -2,7 +2,12 @@
 //! uses mutual TLS with the host's own certificate. Its data is never backed up, as an old leader
 //! key is worse than none.
 
-use crate::{agent::Agent, host::files::blocking, lead::state::Setup, node::volumes::remove_tree};
+use crate::{
+    agent::{Agent, CallContext},
+    host::files::blocking,
+    lead::state::Setup,
+    node::volumes::remove_tree,
+};
 use mainstay_drivers::runtime::{InstanceId, InstanceSpec, InstanceState, Signal, StopMode};
 use mainstay_gateway::Identity;
 use mainstay_model::{
@@ -10,6 +15,7 @@ use mainstay_model::{
     fleet::HOST_COMMON_NAME,
     leader::{ETCD_PEER_PORT, ETCD_PORT},
 };
+use mainstay_rpc::verbs::{Done, RestartEtcd};
 use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
@@ -68,6 +74,21 @@ impl Agent {
             }
         }
         Ok(())
+    }
+
+    pub(crate) async fn is_etcd_outdated(&self) -> bool {
+        let id = InstanceId(ETCD_INSTANCE_ID.into());
+        self.config.runtime.replaced_files(&id).await.is_ok_and(|files| !files.is_empty())
+    }
+
+    /// A member that is asked to stop first hands its leadership of etcd to another one.
+    pub(crate) async fn restart_etcd(&self, _: RestartEtcd, _: &CallContext) -> Result<Done> {
+        let _lock = self.failover.setup_lock.lock().await;
+        if self.is_etcd_outdated().await {
+            let id = InstanceId(ETCD_INSTANCE_ID.into());
+            self.config.runtime.stop(&id, StopMode::Graceful).await?;
+        }
+        self.reconcile_etcd().await.map(|()| Done {})
     }
 
     /// Stops etcd, which closes its connections. [`Agent::reconcile_etcd`] starts it again.

@@ -221,6 +221,7 @@ impl Agent {
         let mut health = EtcdHealth {
             is_installed: self.etcd_program().is_some(),
             incarnation,
+            is_outdated: self.is_etcd_outdated().await,
             ..EtcdHealth::default()
         };
         if let Some(etcd) = &etcd {

@@ -295,7 +295,7 @@ impl Agent {
 
     /// Lets the engine prepare for a stop. The node is stopped even if this fails or takes too
     /// long. A node that hangs is skipped.
-    async fn prepare_to_stop(&self, plan: &NodePlan) {
+    pub(super) async fn prepare_to_stop(&self, plan: &NodePlan) {
         let preparing = async {
             let responds = |observation: NodeObservation| {
                 observation.state != EngineState::Unknown || observation.slow

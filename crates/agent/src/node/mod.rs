@@ -22,6 +22,7 @@ pub mod ready;
 pub mod registry;
 pub mod reindex;
 mod replaced_files;
+mod restart_in_place;
 mod rewind;
 pub mod settings;
 mod shards;

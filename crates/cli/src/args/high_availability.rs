@@ -34,9 +34,17 @@ pub enum HaVerb {
 It needs three hosts with etcd, and an off-site storage that they all reach. These hosts get the keys to all secrets and backups.
 Databases keep running. The API pauses for some seconds.
 
-Example:
-  mainstay control-plane ha on")]
-    On,
+Examples:
+  mainstay control-plane ha on
+  mainstay control-plane ha on --window 'sat 01:00-03:00'    # also if it is on already")]
+    On {
+        /// When Mainstay patches its own PostgreSQL and etcd [default: sun 03:00-05:00]
+        #[arg(long, value_name = "DAYS FROM-TO")]
+        window: Option<String>,
+        /// Time zone of the window [default: the time zone of the Mainstay server]
+        #[arg(long, value_name = "ZONE")]
+        time_zone: Option<String>,
+    },
     /// Move Mainstay's own database back to a file, and delete its cluster
     #[command(after_help = "\
 The control plane returns to the host on which high availability was turned on. Databases keep running. The API pauses for some seconds.

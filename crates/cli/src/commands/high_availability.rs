@@ -18,14 +18,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome<()> {
     match verb {
         Verb::Ha(HaVerb::Show) => session.get_and_show(routes::show_high_availability()).await,
-        Verb::Ha(HaVerb::On) => change(session, true).await,
-        Verb::Ha(HaVerb::Off) => change(session, false).await,
+        Verb::Ha(HaVerb::On { window, time_zone }) => {
+            change(session, ChangeHighAvailability { enabled: true, window, time_zone }).await
+        }
+        Verb::Ha(HaVerb::Off) => {
+            let off = ChangeHighAvailability { enabled: false, window: None, time_zone: None };
+            change(session, off).await
+        }
         Verb::Rescue => Err(Error::internal("the binary runs a rescue itself").into()),
     }
 }
 
-async fn change(session: &Session, enabled: bool) -> Outcome<()> {
-    let request = routes::change_high_availability(&ChangeHighAvailability { enabled });
+async fn change(session: &Session, change: ChangeHighAvailability) -> Outcome<()> {
+    let enabled = change.enabled;
+    let request = routes::change_high_availability(&change);
     let action = match enabled {
         true => "move Mainstay's database to a PostgreSQL cluster on three hosts",
         false => "move Mainstay's database back to a file",
@@ -99,7 +105,15 @@ impl Show for HighAvailability {
         let hosts =
             (!self.hosts.is_empty()).then(|| grid(&header, self.hosts.iter().map(host_cells)));
         let failure = self.failure.as_ref().map(|failure| format!("last change: {failure}"));
-        let parts = [Some(clean(&self.sentence)), failure.as_deref().map(clean), hosts];
+        let patches = self.version.as_ref().map(|version| {
+            let window = self.maintenance_window.as_ref();
+            let window = window.map(|at| format!(", patched {} ({})", at.window, at.time_zone));
+            let last = self.last_maintenance.as_ref();
+            let last = last.map(|last| format!("; last window: {}", last.sentence));
+            let [window, last] = [window, last].map(Option::unwrap_or_default);
+            clean(&format!("PostgreSQL {version}{window}{last}"))
+        });
+        let parts = [Some(clean(&self.sentence)), failure.as_deref().map(clean), hosts, patches];
         parts.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
     }
 }

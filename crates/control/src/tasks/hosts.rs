@@ -8,6 +8,7 @@ pub mod first_host;
 pub(crate) mod high_availability;
 pub mod host_alerts;
 pub(crate) mod lost_hosts;
+pub(crate) mod patches;
 pub mod providers;
 
 use crate::{

@@ -130,6 +130,9 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.with_state("high_availability", Duration::from_secs(2), |app, state| {
         Box::pin(hosts::high_availability::all(app, state))
     });
+    tasks.with_state("patches", Duration::from_secs(5), |app, state| {
+        Box::pin(hosts::patches::all(app, state))
+    });
     tasks.with_state("watchers", Duration::from_secs(2), |app, own_watch| {
         Box::pin(hosts::first_host::appoint_watchers(app, own_watch))
     });

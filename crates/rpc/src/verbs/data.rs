@@ -567,4 +567,7 @@ pub struct EtcdHealth {
     #[serde(default)]
     #[serde(rename = "life")]
     pub incarnation: Option<i64>,
+    /// Whether this host's member runs files that a package has replaced.
+    #[serde(default)]
+    pub is_outdated: bool,
 }

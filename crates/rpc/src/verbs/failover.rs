@@ -65,6 +65,8 @@ verbs! {
     SetCoordination { own: HostId, coordination: CoordinationConfig, primaries: Vec<NodeId>, login: Option<EtcdLogin> } -> Done;
     /// Reports the health of each etcd member, as this host sees it.
     CheckEtcd {} -> EtcdHealth;
+    /// Restarts this host's member of etcd, if it runs files that were replaced.
+    RestartEtcd {} -> Done;
     /// Installs etcd from the machine's packages, unless it is installed.
     InstallEtcd {} -> Done;
     /// Tells this host which nodes of the cluster take part in failover. The cluster's endpoint on

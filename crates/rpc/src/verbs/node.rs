@@ -57,6 +57,9 @@ verbs! {
     /// stopped, fenced or never initialized is not started, so this request needs neither a fencing
     /// token nor the cluster's lock.
     ResumeNode { node: NodeId } -> Done where on node;
+    /// Stops the node if it has started before this time, and starts it. It stays wanted as running
+    /// meanwhile, so that it comes back without the control plane.
+    RestartInPlace { plan: NodePlan, started_before: mainstay_model::Time } -> Done where on plan.id;
     /// Stops the node. It is not restarted automatically, only by `StartNode`.
     StopNode { node: NodeId } -> Done where on node;
     /// Moves a stopped node from its package's OS user to its cluster's own OS user. For a running

@@ -6,6 +6,7 @@ mod save_writes;
 pub mod start;
 pub mod start_empty;
 pub mod stop;
+pub(crate) mod system_node;
 
 use crate::ops::nodes::node_steps;
 use mainstay_model::{ClusterId, Result, cluster::DesiredState};

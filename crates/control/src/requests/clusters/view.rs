@@ -2,6 +2,7 @@
 
 use crate::{
     Actor, App,
+    plan::clusters::windows::Span,
     plan::{
         backups::{
             offsite::{self, Offsite},
@@ -67,8 +68,8 @@ pub fn cluster(view: ClusterView, hosts: &[Host]) -> dto::Cluster {
         .collect();
     let (warnings, warning_messages) = text_list(warnings(&view, hosts));
     let (notes, note_messages) = text_list(notes(&view));
-    let maintenance_window = maintenance_window(&view);
-    let last_maintenance = last_maintenance(&view);
+    let maintenance_window = maintenance_window(&view.cluster, view.next_window);
+    let last_maintenance = last_maintenance(&view.cluster);
     let point_in_time = (view.log.config.is_some() || !view.log.spans.is_empty())
         .then(|| pitr::point_in_time(view.log));
     let pending_upgrade = view.cluster.pending_upgrade().map(|pending| dto::PendingUpgrade {
@@ -228,25 +229,24 @@ fn extra_endpoint(view: &ClusterView) -> Option<dto::ExtraEndpoint> {
     Some(dto::ExtraEndpoint { title: title.clone(), endpoint })
 }
 
-fn maintenance_window(view: &ClusterView) -> Option<dto::MaintenanceWindow> {
-    let setting = view
-        .cluster
-        .setup
-        .maintenance_window
-        .as_ref()
-        .filter(|_| view.cluster.deleted_at.is_none())?;
+pub(crate) fn maintenance_window(
+    cluster: &Cluster,
+    next: Option<Span>,
+) -> Option<dto::MaintenanceWindow> {
+    let setting =
+        cluster.setup.maintenance_window.as_ref().filter(|_| cluster.deleted_at.is_none())?;
     Some(dto::MaintenanceWindow {
         window: setting.window.to_string(),
         time_zone: setting.window.begins.time_zone.clone(),
         auto_upgrade: setting.auto_upgrade,
         weekly_restart: setting.weekly_restart,
-        next_begins_at: view.next_window.map(|span| span.begins),
-        next_ends_at: view.next_window.map(|span| span.ends),
+        next_begins_at: next.map(|span| span.begins),
+        next_ends_at: next.map(|span| span.ends),
     })
 }
 
-fn last_maintenance(view: &ClusterView) -> Option<dto::LastMaintenance> {
-    let last = view.cluster.setup.maintenance_log.as_ref()?.last.as_ref()?;
+pub(crate) fn last_maintenance(cluster: &Cluster) -> Option<dto::LastMaintenance> {
+    let last = cluster.setup.maintenance_log.as_ref()?.last.as_ref()?;
     Some(dto::LastMaintenance {
         at: last.at,
         result: last.result.into(),

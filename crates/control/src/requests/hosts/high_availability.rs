@@ -8,15 +8,18 @@ pub mod turn_on;
 
 use crate::{
     App,
-    plan::hosts::high_availability::NodeFacts,
-    requests::call::{Call, Reply},
+    plan::{clusters::windows, hosts::high_availability::NodeFacts},
+    requests::{
+        call::{Call, Reply},
+        clusters::view::{last_maintenance, maintenance_window},
+    },
     services::hosts::{
         self,
         system_cluster::{self, Phase, SystemCluster},
     },
 };
 use mainstay_api_types as dto;
-use mainstay_model::{ActionKind, Error, ErrorCode, Result, node::NodeRole};
+use mainstay_model::{ActionKind, Error, ErrorCode, Result, build::plain_version, node::NodeRole};
 use mainstay_store as store;
 
 pub async fn show_high_availability(call: Call) -> Result<dto::HighAvailability> {
@@ -32,6 +35,7 @@ pub async fn show_high_availability(call: Call) -> Result<dto::HighAvailability>
         })
     };
     let hosts = view.nodes.iter().filter_map(host_view).collect();
+    let cluster = view.cluster.as_ref();
     Ok(dto::HighAvailability {
         state: view.state.into(),
         ready: view.is_ready,
@@ -40,6 +44,11 @@ pub async fn show_high_availability(call: Call) -> Result<dto::HighAvailability>
         failure: view.failure,
         moves_to: view.moves_to,
         hosts,
+        version: cluster.map(|cluster| plain_version(&cluster.version).into()),
+        maintenance_window: cluster.and_then(|cluster| {
+            maintenance_window(cluster, windows::upcoming(cluster, call.app.now()))
+        }),
+        last_maintenance: cluster.and_then(last_maintenance),
     })
 }
 
@@ -48,8 +57,18 @@ pub async fn change_high_availability(
     request: dto::ChangeHighAvailability,
 ) -> Result<Reply> {
     call.on("control_plane", "high_availability", "high availability");
-    let warnings = match request.enabled {
-        true => turn_on::run(&call.app, &call.actor).await?,
+    let dto::ChangeHighAvailability { enabled, window, time_zone } = request;
+    let change = (window.is_some() || time_zone.is_some()).then_some(dto::SetMaintenanceWindow {
+        window,
+        time_zone,
+        auto_upgrade: Some(true),
+        weekly_restart: None,
+    });
+    let warnings = match enabled {
+        true => turn_on::run(&call.app, &call.actor, change.as_ref()).await?,
+        false if change.is_some() => {
+            return Err(Error::invalid("window", "a window needs high availability to be on"));
+        }
         false => turn_off(&call.app).await.map(|()| vec![])?,
     };
     Ok(Reply::data(show_high_availability(call).await?)?.warn(warnings))

@@ -1,6 +1,7 @@
 //! The control plane with its database in a cluster on its own hosts, which are lost.
 
 mod messages;
+mod patches;
 mod replaced;
 
 use crate::support::{

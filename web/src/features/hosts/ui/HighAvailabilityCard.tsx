@@ -57,6 +57,14 @@ export function HighAvailabilityCard({ project }: { project: string }) {
             {host.problem ?? (host.leads ? 'runs the control plane' : 'can take over')}
           </Sentence>
         ))}
+        {data.version ? (
+          <Sentence tone="idle">
+            Mainstay’s own database runs PostgreSQL {data.version}.
+            {data.maintenance_window
+              ? ` It is patched ${data.maintenance_window.window} (${data.maintenance_window.time_zone}).`
+              : null}
+          </Sentence>
+        ) : null}
       </Stack>
       {asking ? (
         <ChangeDialog

@@ -115,8 +115,9 @@ impl Operation for RestartCluster {
             .filter(|n| !n.is_fenced() && n.is_verified())
             .map(|n| n.id)
             .find(|n| Some(n) != cluster.primary.as_ref());
-        // Where all nodes are primaries, the others serve meanwhile as they are.
-        state.next = next.filter(|_| !cluster.is_multi_primary());
+        // Where all nodes are primaries, the others serve meanwhile as they are. A promotion would
+        // pause the failover of the system cluster.
+        state.next = next.filter(|_| !cluster.is_multi_primary() && !cluster.is_system());
         state.primary = cluster.primary;
         Ok(())
     }
@@ -239,6 +240,7 @@ pub(crate) async fn hand_back(cx: &StepContext<App>, state: &State) -> Result<()
     let topology = topology::load(&cx.app, &state.cluster).await?;
     let current = &topology.primary()?.id;
     match &state.primary {
+        _ if topology.cluster.is_system() => Ok(()),
         Some(first) if topology.node(first).is_ok_and(|node| !node.is_verified()) => Ok(()),
         Some(first) if first != current && !topology.cluster.is_sharded() => {
             if would_promotion_lose_data(cx, &topology).await {

@@ -3,7 +3,10 @@
 use crate::{
     App,
     app::call_agent,
-    ops::nodes::{cold_start, node_steps},
+    ops::{
+        clusters::start_stop::system_node,
+        nodes::{cold_start, node_steps},
+    },
     services::{
         clusters::{
             preconditions, rolling_update, routes, settings,
@@ -13,7 +16,9 @@ use crate::{
     },
 };
 use mainstay_drivers::multi_primary::StopReason;
-use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, node::NodeObservation, output};
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, NodeId, Result, Time, node::NodeObservation, output,
+};
 use mainstay_operations::{Operation, StepContext, Wording, steps};
 use mainstay_rpc::verbs::{FollowPrimary, StopNode, SwitchOsUser};
 use serde::{Deserialize, Serialize};
@@ -30,6 +35,9 @@ pub struct State {
     /// before.
     #[serde(default)]
     pub is_alone: bool,
+    /// When the restart of a node of the system cluster began.
+    #[serde(default)]
+    pub began_at: Time,
 }
 
 impl State {
@@ -39,6 +47,7 @@ impl State {
             node: node.clone(),
             takes_own_user: false,
             is_alone: false,
+            began_at: Time::default(),
         }
     }
 }
@@ -69,6 +78,9 @@ impl Operation for RestartNode {
     }
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        if cx.app.cluster(&state.cluster).await?.is_system() {
+            return restart_system_node(step, cx, state).await;
+        }
         match step {
             Effect::Drain => {
                 cold_start::may_stop(cx, &state.cluster, &state.node, StopReason::Restart).await?;
@@ -92,7 +104,12 @@ impl Operation for RestartNode {
     }
 
     async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        let is_system = cx.app.cluster(&state.cluster).await?.is_system();
         match step {
+            UndoEffect::Drain if is_system => Ok(()),
+            UndoEffect::Stop if is_system => {
+                system_node::roll_back(cx, &state.cluster, &state.node).await
+            }
             UndoEffect::Drain => routes::route_by_role(cx, &state.cluster).await,
             UndoEffect::Stop => start_as_before(cx, state).await,
         }
@@ -100,6 +117,22 @@ impl Operation for RestartNode {
 
     fn output(&self, state: &State) -> impl Serialize {
         output::NodeOutput { cluster: state.cluster.clone(), node: state.node.clone() }
+    }
+}
+
+async fn restart_system_node(step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let State { cluster, node, began_at, .. } = state;
+    match step {
+        Effect::Drain => {
+            *began_at = cx.app.now();
+            system_node::wait_for_candidates(cx, cluster).await
+        }
+        Effect::Start => {
+            rolling_update::record_new_version_starting(&cx.app, cluster, node).await?;
+            system_node::restart(cx, cluster, node, *began_at).await
+        }
+        Effect::WaitRunning => system_node::wait_running(cx, cluster).await,
+        Effect::Stop | Effect::OpenEndpoint => Ok(()),
     }
 }
 

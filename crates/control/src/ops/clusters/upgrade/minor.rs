@@ -17,7 +17,7 @@ use crate::{
     ops::{
         clusters::{
             resize::change,
-            start_stop::{restart, restart_node, start},
+            start_stop::{restart, restart_node, start, system_node},
         },
         submit::child,
     },
@@ -27,7 +27,7 @@ use crate::{
 };
 use mainstay_drivers::upgrade::MinorUpgradePlan;
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, NodeId, Result,
+    ClusterId, Error, ErrorCode, NodeId, Result, Time,
     build::is_pinned,
     cluster::{Cluster, PendingUpgrade, VersionConfig},
     maintenance::RollingUpdate,
@@ -276,6 +276,12 @@ async fn return_to_old_version(cx: &StepContext<App>, state: &State) -> Result<(
     restart_all(cx, state, &primaries).await?;
     // An agent restarts a node with the version that it was last given, which may be the new one
     // also for a node that never ran it.
+    if topology.cluster.is_system() {
+        for node in &topology.nodes {
+            system_node::restart(cx, &state.cluster, &node.id, Time::default()).await?;
+        }
+        return Ok(());
+    }
     let child_state = start::State { cluster: state.cluster.clone(), wanted_before: None };
     child::<start::StartCluster>(cx, "start-back", &child_state).await.map(drop)
 }

@@ -19,6 +19,7 @@ use crate::{
 };
 use mainstay_model::{
     ActionKind, Message, OptionalExtension, Result,
+    cluster::Cluster,
     fleet::{HighAvailabilityState as State, Host},
     leader::LeaderPhase,
 };
@@ -34,6 +35,8 @@ pub struct HighAvailability {
     /// The name of the host that takes the control plane back.
     pub moves_to: Option<String>,
     pub nodes: Vec<NodeFacts>,
+    /// The system cluster, while it has the database.
+    pub cluster: Option<Cluster>,
 }
 
 pub async fn show(app: &App) -> Result<HighAvailability> {
@@ -52,6 +55,7 @@ pub async fn show(app: &App) -> Result<HighAvailability> {
         leader,
         moves_to: None,
         nodes: vec![],
+        cluster: None,
     };
     match system_cluster::load(app).await? {
         Some(record) => describe(app, &record, &all_hosts, &mut view).await?,
@@ -78,6 +82,7 @@ async fn describe(
         (Phase::InUse, Some(topology)) => {
             view.nodes = node_facts(app, record, topology).await?;
             let risk = find_risk(app, topology, &view.nodes).await?;
+            view.cluster = Some(topology.cluster.clone());
             view.is_ready = risk.is_none();
             (State::On, describe_risk(risk))
         }

@@ -7,7 +7,7 @@ use crate::{
         submit,
     },
     plan::{hosts::high_availability::NODES, nodes::leader::etcd_members, storages::location},
-    requests::hosts::coordination,
+    requests::{clusters::maintenance_window, hosts::coordination},
     services::{
         backups::{cluster_storages, self_backup},
         clusters::{self, Deployment},
@@ -17,6 +17,7 @@ use crate::{
         },
     },
 };
+use mainstay_api_types::SetMaintenanceWindow;
 use mainstay_model::{
     ActionKind, ClusterName, Error, ErrorCode, Message, Name, OptionalExtension, ProjectId, Result,
     cluster::{Cluster, ClusterMode},
@@ -36,11 +37,23 @@ const ETCD_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Begins to turn high availability on, and returns warnings.
-pub async fn run(app: &App, by: &Actor) -> Result<Vec<Message>> {
-    match system_cluster::load(app).await?.map(|record| record.phase) {
-        None => create(app, by).await?,
-        Some(Phase::Preparing | Phase::InUse) => {}
-        Some(Phase::Leaving | Phase::CleaningUp) => {
+pub async fn run(
+    app: &App,
+    by: &Actor,
+    window: Option<&SetMaintenanceWindow>,
+) -> Result<Vec<Message>> {
+    if window.is_some_and(maintenance_window::turns_off) {
+        let why = "Mainstay's own PostgreSQL and etcd need a window, such as sun 03:00-05:00";
+        return Err(Error::invalid("window", why));
+    }
+    match system_cluster::load(app).await? {
+        None => create(app, by, window).await?,
+        Some(SystemCluster { phase: Phase::Preparing | Phase::InUse, cluster, .. }) => {
+            if let Some(change) = window {
+                maintenance_window::set(app, &app.cluster(&cluster).await?, change).await?;
+            }
+        }
+        Some(_) => {
             let show = ActionKind::ShowHighAvailability.action();
             let why = format!("high availability is still being turned off; see {show}");
             return Err(Error::conflict(ErrorCode::SystemCluster, why).with_action(show));
@@ -58,7 +71,7 @@ pub(super) fn require_database_in_file(app: &App) -> Result<()> {
     }
 }
 
-async fn create(app: &App, by: &Actor) -> Result<()> {
+async fn create(app: &App, by: &Actor, window: Option<&SetMaintenanceWindow>) -> Result<()> {
     require_database_in_file(app)?;
     let all_hosts = hosts::all(app).await?;
     if all_hosts.len() < NODES {
@@ -74,6 +87,10 @@ async fn create(app: &App, by: &Actor) -> Result<()> {
     let storages = offsite_storages(app).await?;
     let project = system_project(app)?;
     let (mut cluster, port) = new_cluster(app, &project).await?;
+    if let Some(change) = window {
+        let window = maintenance_window::for_new_cluster(app, &cluster.engine, change).await?;
+        cluster.setup.maintenance_window = window.map(Box::new);
+    }
     let chosen = choose_hosts(app, &cluster, &all_hosts, &storages).await?;
     let keys = chosen.iter().map(|host| host.id_unless_first()).collect();
     let nodes = clusters::new_node_records_on(app, &mut cluster, None, NODES as u32, keys);

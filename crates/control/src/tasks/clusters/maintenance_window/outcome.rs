@@ -8,10 +8,13 @@ use crate::{
         clusters::updates::{self, AwaitingUpdates, MaintenanceWork},
         monitoring::notices::Draft,
     },
-    services::monitoring::{alerts, notices},
+    services::{
+        monitoring::{alerts, notices},
+        people::projects,
+    },
 };
 use mainstay_model::{
-    ActionKind, AuditEntry, AuditResult, ErrorCode, Message, Result, Time,
+    ActionKind, AuditEntry, AuditResult, ErrorCode, Message, ProjectId, Result, Time,
     alert::{AlertCondition, AlertKind},
     build::plain_version,
     cluster::Cluster,
@@ -172,6 +175,7 @@ pub(super) async fn record(
     done_until: Time,
 ) -> Result<()> {
     let now = app.now();
+    let project = shown_project(app, cluster).await?;
     let mut tx = app.store.begin_write().await?;
     let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
     // A window that a user has changed in the meantime is not marked as handled.
@@ -190,6 +194,7 @@ pub(super) async fn record(
     log.bad_build = bad_build.or(log.bad_build.take());
     log.last = Some(LastMaintenance { at: now, result, sentence: sentence.clone(), alert_for });
     store::clusters::update(&mut tx, &row).await?;
+    row.project = project;
     if result != MaintenanceResult::Idle {
         store::audit::append(&mut tx, &audit_entry(&row, result, &sentence, run.as_ref(), now))
             .await?;
@@ -200,6 +205,14 @@ pub(super) async fn record(
         notices::post(&mut tx, &notice).await?;
     }
     store::commit(tx).await
+}
+
+/// The system cluster is in no project that users see.
+async fn shown_project(app: &App, cluster: &Cluster) -> Result<ProjectId> {
+    match cluster.is_system() {
+        true => Ok(projects::resolve(app, projects::DEFAULT).await?.id),
+        false => Ok(cluster.project.clone()),
+    }
 }
 
 fn audit_entry(
@@ -235,8 +248,13 @@ fn draft(cluster: &Cluster, sentence: &str) -> Draft {
 }
 
 pub(super) async fn settle_alerts(app: &App, cache: &ClusterCache) -> Result<()> {
-    let active: Vec<AlertCondition> =
-        cache.not_deleting().flat_map(|topology| conditions(&topology.cluster)).collect();
+    let mut active = vec![];
+    for cluster in cache.not_deleting().map(|topology| &topology.cluster) {
+        for condition in conditions(cluster) {
+            let project = shown_project(app, cluster).await?;
+            active.push(AlertCondition { project, ..condition });
+        }
+    }
     alerts::settle(app, &[AlertKind::MaintenanceSkipped, AlertKind::MaintenanceFailed], &active)
         .await
 }
@@ -258,6 +276,9 @@ fn conditions(cluster: &Cluster) -> Vec<AlertCondition> {
                 updates::describe_update(from, to),
                 plain_version(from)
             );
+            if cluster.is_system() {
+                return format!("{state}: {why}. A window tries the next build").into();
+            }
             let upgrade = ActionKind::UpgradeCluster.on(name).target(to);
             let sentence = format!(
                 "{state}: {why}. No window tries this build again; to try it now: {upgrade}"

@@ -199,7 +199,8 @@ async fn choose_stage(
             if to.is_some() { ActionKind::UpgradeCluster } else { ActionKind::RestartCluster };
         data_loss::with_advice(e, by_hand.on(&cluster.name).with_args("--allow-data-loss"))
     })?;
-    if !is_backed_up(app, cluster, span).await? {
+    // Mainstay's own database has backups of its own.
+    if !cluster.is_system() && !is_backed_up(app, cluster, span).await? {
         if last_stage == Some(MaintenanceStage::Backup) {
             return Err(Error::conflict(
                 ErrorCode::NoBackup,
