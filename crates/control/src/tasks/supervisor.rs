@@ -27,6 +27,9 @@ const ALERT_SECONDS: f64 = 3600.0;
 /// A stall has to show in two checks, as a jump of the clock makes every running task look stalled
 /// for a moment. The alert outlasts a restart, until the task has had time to run.
 const STALL_DELAYS: Delays = Delays { raise: 20.0, pause: 0.0, clear: 90.0 };
+/// These tasks fail while a storage is unhealthy, which one of `STORAGE_ALERTS` reports already.
+const STORAGE_TASKS: [&str; 5] = ["compare_storages", "expire", "expire_wal", "prune", "scrub"];
+const STORAGE_ALERTS: [AlertKind; 2] = [AlertKind::StorageUnwell, AlertKind::BackupPartial];
 /// Several operations often end together, and the transaction that woke a task has to be committed
 /// first.
 const WAKE_DELAY: Duration = Duration::from_secs(2);
@@ -106,6 +109,7 @@ async fn settle_stalls(app: &App, pending: &mut PendingAlerts) -> Result<()> {
     let kind = AlertKind::TaskStalled;
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let mut open = app.active_alerts().await?;
+    let has_storage_alert = open.iter().any(|alert| STORAGE_ALERTS.contains(&alert.condition.kind));
     open.retain(|alert| alert.condition.kind == kind);
     let results = app.task_results.all();
     let mut tasks: BTreeSet<&str> = results.keys().copied().collect();
@@ -115,7 +119,9 @@ async fn settle_stalls(app: &App, pending: &mut PendingAlerts) -> Result<()> {
     for task in tasks {
         let alert = open.iter().find(|alert| alert.condition.object == task);
         let result = results.get(task).cloned().unwrap_or_default();
-        let failed = result.failed_runs.as_ref().filter(|_| !has_other_alert(app, &result));
+        let is_reported =
+            has_storage_alert && STORAGE_TASKS.contains(&task) || has_other_alert(app, &result);
+        let failed = result.failed_runs.as_ref().filter(|_| !is_reported);
         let stall = describe_stall(task, result.progress.as_ref(), failed, now);
         // A task that has not succeeded yet may be stalled as it was before a restart.
         let has_succeeded = result.last_run.is_some_and(|(_, succeeded)| succeeded);

@@ -3,6 +3,7 @@
 use super::{health::ShiftedClock, *};
 use mainstay_control::{
     requests::monitoring::doctor,
+    services::monitoring::alerts,
     tasks::{
         backups::self_backup,
         supervisor::{run_supervised, settle_alerts},
@@ -10,6 +11,7 @@ use mainstay_control::{
 };
 use mainstay_model::{
     Error, ErrorCode, Result,
+    alert::{AlertCondition, AlertKind},
     notification::NotificationKind::{AlertCleared, AlertRaised},
 };
 use mainstay_world::World;
@@ -161,4 +163,20 @@ async fn a_slow_task_that_makes_progress_is_no_alert() {
         Ok(())
     };
     assert_eq!(run_supervised(app, "scrub", slow).await, Some(()));
+}
+
+#[tokio::test]
+async fn failures_that_an_unhealthy_storage_explains_are_no_second_alert() {
+    let scene = Scene::start().await;
+    let app = &scene.control.app;
+    let kind = AlertKind::StorageUnwell;
+    let project = project(app).await.unwrap().id;
+    let unhealthy = AlertCondition::for_object(&project, kind, ("storage", "st", "far"), "down");
+    alerts::settle(app, &[kind], &[unhealthy]).await.unwrap();
+    for _ in 0..3 {
+        run_supervised(app, "prune", async { Err::<(), _>(Error::timed_out("no answer")) }).await;
+        assert!(scene.after_minutes(10).await.is_empty());
+    }
+    alerts::settle(app, &[kind], &[]).await.unwrap();
+    assert!(scene.after_minutes(1).await.contains(&"prune: task stalled".into()));
 }
