@@ -5,7 +5,7 @@ use crate::{
     clusters::topology::Topology, monitoring::doctor::format_names, nodes::leader::spans_hosts,
 };
 use mainstay_model::{
-    ActionKind, HostId, Message, ProjectId, Time,
+    ActionKind, HostId, Message, ProjectId, StorageId, Time,
     alert::{Alert, AlertCondition, AlertKind, Hold},
     cluster::{Cluster, DesiredState},
     fleet::Host,
@@ -15,7 +15,7 @@ use mainstay_model::{
 use std::collections::BTreeMap;
 
 /// The alerts that the loss of a host can cause.
-pub const CONSEQUENCES: [AlertKind; 12] = [
+pub const CONSEQUENCES: [AlertKind; 13] = [
     AlertKind::BackupFailed,
     AlertKind::BackupOverdue,
     AlertKind::ControlPlaneAtRisk,
@@ -26,6 +26,7 @@ pub const CONSEQUENCES: [AlertKind; 12] = [
     AlertKind::PrimaryLost,
     AlertKind::ReplicationLag,
     AlertKind::SingleCopy,
+    AlertKind::StorageUnwell,
     AlertKind::TooFewCopies,
     AlertKind::WritesBlocked,
 ];
@@ -130,17 +131,27 @@ pub fn describe(host: &str, costs: &[(&Cluster, Cost)], notes: &[String]) -> Mes
     Message::join(&sentences, ". ")
 }
 
+/// What a host has besides nodes.
+pub struct Duties {
+    pub is_etcd_member: bool,
+    /// The storages in its data directory.
+    pub storages: Vec<StorageId>,
+}
+
 /// Whether the loss of this host would explain the condition. `topology` is the condition's cluster.
 pub fn would_explain(
     host: &Host,
-    is_etcd_member: bool,
+    duties: &Duties,
     condition: &AlertCondition,
     topology: Option<&Topology>,
 ) -> bool {
     let is_on_host = |node: &Node| node.host == host.id_unless_first();
     match (condition.kind, topology) {
-        (AlertKind::EtcdUnwell, _) => is_etcd_member,
-        (AlertKind::ControlPlaneAtRisk, _) => is_etcd_member || host.standby,
+        (AlertKind::EtcdUnwell, _) => duties.is_etcd_member,
+        (AlertKind::ControlPlaneAtRisk, _) => duties.is_etcd_member || host.standby,
+        (AlertKind::StorageUnwell, _) => {
+            duties.storages.iter().any(|id| id.as_str() == condition.object)
+        }
         (_, None) => false,
         (AlertKind::NodeDown | AlertKind::PrimaryLost, Some(topology))
             if condition.object_kind == "node" =>

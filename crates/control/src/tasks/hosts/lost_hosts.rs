@@ -7,11 +7,11 @@ use crate::{
     plan::monitoring::{
         alert_delays::PendingAlerts,
         health,
-        lost_host::{self, Suspect},
+        lost_host::{self, Duties, Suspect},
     },
     services::{
         clusters::topology::cached_clusters, hosts, monitoring::alerts, nodes::leaders,
-        people::projects,
+        people::projects, storages::local,
     },
 };
 use mainstay_model::{
@@ -19,7 +19,7 @@ use mainstay_model::{
     alert::{Alert, AlertCondition, AlertKind, Hold},
     fleet::Host,
 };
-use mainstay_store as store;
+use mainstay_store::{self as store, storages::StorageRow};
 use std::collections::{HashMap, HashSet};
 
 /// `pending` tracks for how long each host has been failing.
@@ -65,10 +65,14 @@ async fn settle_host_alerts(
         for mut condition in
             health::host_unreachable(&entry.host, heard, &clusters_on_host, &project, timing)
         {
-            let notes = match condition.project == project {
+            let mut notes = match condition.project == project {
                 true => installation_notes(app, &entry.host).await?,
                 false => vec![],
             };
+            let storages = storages_on(app, &entry.host).await?;
+            for row in storages.iter().filter(|row| row.project == condition.project) {
+                notes.push(format!("Storage {} works only while that host leads", row.name));
+            }
             add_costs(app, &cache, &entry.host, active_alerts, &notes, &mut condition).await?;
             conditions.push(condition);
         }
@@ -87,6 +91,12 @@ async fn installation_notes(app: &App, host: &Host) -> Result<Vec<String>> {
             .push("Without that host's etcd, no replica takes over if another host is lost".into());
     }
     Ok(notes)
+}
+
+async fn storages_on(app: &App, host: &Host) -> Result<Vec<StorageRow>> {
+    let mut rows = app.all_storages().await?;
+    rows.retain(|row| local::other_host(app, row).as_ref() == Some(&host.name));
+    Ok(rows)
 }
 
 /// Gives the condition a sentence that says what the loss has cost its clusters.
@@ -134,7 +144,12 @@ async fn review_holds(app: &App, active_alerts: &[Alert]) -> Result<()> {
     }
     let cache = cached_clusters(app).await?;
     let stored = leaders::load_state(app).await?;
-    let others = app.agent.joined_hosts();
+    let mut others = vec![];
+    for entry in app.agent.joined_hosts() {
+        let is_etcd_member = stored.coordination.etcd.contains(&entry.host.id);
+        let storages = storages_on(app, &entry.host).await?.into_iter().map(|row| row.id).collect();
+        others.push((entry, Duties { is_etcd_member, storages }));
+    }
     let host_alerts: HashMap<&str, &Alert> = active_alerts
         .iter()
         .filter(|alert| alert.condition.kind == AlertKind::HostUnreachable)
@@ -144,10 +159,9 @@ async fn review_holds(app: &App, active_alerts: &[Alert]) -> Result<()> {
     for alert in due {
         let condition = &alert.condition;
         let topology = condition.cluster.as_ref().and_then(|id| cache.get(id));
-        let to_suspect = |HostEntry { host, last_seen, .. }: &HostEntry| {
-            let is_etcd_member = stored.coordination.etcd.contains(&host.id);
+        let to_suspect = |(HostEntry { host, last_seen, .. }, duties): &(HostEntry, Duties)| {
             let object = lost_host::alert_object(&condition.project, &host.id);
-            lost_host::would_explain(host, is_etcd_member, condition, topology).then(|| Suspect {
+            lost_host::would_explain(host, duties, condition, topology).then(|| Suspect {
                 answered_at: last_seen.answered_at,
                 alert: host_alerts.get(object.as_str()).copied(),
             })

@@ -2,11 +2,15 @@
 
 use super::{health::ShiftedClock, *};
 use crate::loops::machines;
-use mainstay_control::requests::clusters::create;
+use mainstay_control::{
+    requests::clusters::{create, offered_remedies},
+    services::monitoring::alerts,
+};
 use mainstay_model::{
     HostId,
-    alert::AlertKind,
+    alert::{AlertCondition, AlertKind},
     node::{EngineState, NodeObservation},
+    remedy::{RemedyAction, RemedyLoss},
 };
 use mainstay_world::{World, cluster_request, test_actor, topology};
 use std::{sync::atomic::Ordering, time::Instant};
@@ -27,17 +31,24 @@ impl Scene {
         let control = world.start_control().await.unwrap();
         let app = &control.app;
         machines::open(&world, app).await.unwrap();
-        let mut hosts = vec![];
-        for number in 1..=3 {
+        for _ in 0..3 {
             control.await_success(&machines::add_host(app).await.unwrap()).await.unwrap();
-            hosts.push(format!("cloud-here-{number}"));
         }
-        let new = dto::CreateCluster { hosts, ..cluster_request("shop", "memo", 2) };
+        notifier(app, "ops", "ok", &["problems"]).await;
+        let scene = Scene { world, control, clock };
+        scene.create("shop", &[1, 2, 3]).await;
+        scene
+    }
+
+    /// Creates a cluster with one node on each of these hosts, and its primary on the first.
+    async fn create(&self, name: &str, hosts: &[u32]) {
+        let app = &self.control.app;
+        let request = cluster_request(name, "memo", hosts.len() as u32 - 1);
+        let hosts = hosts.iter().map(|number| format!("cloud-here-{number}")).collect();
+        let new = dto::CreateCluster { hosts, ..request };
         let project = project(app).await.unwrap();
         let creation = create::create(app, &test_actor(), &project, new).await.unwrap().1;
-        control.await_success(&creation).await.unwrap();
-        notifier(app, "ops", "ok", &["problems"]).await;
-        Scene { world, control, clock }
+        self.control.await_success(&creation).await.unwrap();
     }
 
     async fn host_of(&self, node: &str) -> HostId {
@@ -102,4 +113,38 @@ async fn what_the_loss_does_not_explain_is_still_sent() {
     let text = scene.world.notifiers.sent("ops").remove(2).text;
     assert!(text.contains("Its loss has left 1 alert open"), "{text}");
     assert_eq!(scene.after_minutes(2, &down).await, [LOST, other, BACK, "shop-2: node down"]);
+}
+
+#[tokio::test]
+async fn a_channel_that_names_failovers_gets_them_at_once_and_only_once() {
+    let scene = Scene::start().await;
+    let app = &scene.control.app;
+    notifier(app, "pager", "ok", &["failover"]).await;
+    let shop = topology(app, "shop").await.unwrap().cluster;
+    let lost = AlertCondition::for_cluster(&shop, AlertKind::PrimaryLost, "it crashed");
+    alerts::settle(app, &[AlertKind::PrimaryLost], &[lost]).await.unwrap();
+    let paged = async || delivered_kinds(&scene.world, &scene.control, "pager").await;
+    assert_eq!(paged().await, [NotificationKind::Failover]);
+    assert!(scene.after_minutes(0, &[]).await.is_empty(), "the primary's host may be lost");
+
+    assert_eq!(scene.after_minutes(1, &[]).await, ["shop: primary lost"]);
+    assert_eq!(paged().await, [NotificationKind::Failover]);
+}
+
+#[tokio::test]
+async fn giving_up_a_host_loses_data_only_if_some_cluster_needs_it() {
+    for (hosts, expected) in [([1, 2], RemedyLoss::None), ([2, 1], RemedyLoss::Unknown)] {
+        let scene = Scene::start().await;
+        let app = &scene.control.app;
+        scene.create("books", &hosts).await;
+        scene.control.run_task("observe").await.unwrap();
+        scene.world.hosts.silence(&scene.host_of("shop-2").await);
+        for task in ["hosts", "observe"] {
+            scene.control.run_task(task).await.unwrap();
+        }
+        let shop = topology(app, "shop").await.unwrap().cluster;
+        let remedies = offered_remedies::for_cluster(app, &shop.id).await;
+        let removal = remedies.iter().find(|remedy| remedy.action == RemedyAction::RemoveHost);
+        assert!(removal.is_some_and(|removal| removal.loss == expected), "{remedies:#?}");
+    }
 }

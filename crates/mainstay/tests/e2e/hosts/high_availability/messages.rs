@@ -44,9 +44,7 @@ fn a_lost_leader_is_one_message_and_its_return_another() {
     until("the consequences end", || {
         !has_alert(&installation, "primary_lost") && !has_alert(&installation, "etcd_unwell")
     });
-    let mut messages = channel.messages();
-    // The storage `local` is out of use while another host leads, also after the return of its own.
-    messages.retain(|message| message["title"] != "local: storage unhealthy");
+    let messages = channel.messages();
     let titles: Vec<&Value> = messages.iter().map(|message| &message["title"]).collect();
     assert_eq!(titles, ["a: host unreachable", "a: host unreachable (resolved)"], "{messages:#?}");
 }
