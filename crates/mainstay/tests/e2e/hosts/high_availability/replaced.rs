@@ -1,12 +1,12 @@
 //! No host is special: each runs commands, and each can be replaced.
 
-use super::Installation;
+use super::{HOSTS, Installation};
 use crate::support::{binary, decode_output};
 use mainstay_gateway::Authority;
 use mainstay_model::Time;
 use mainstay_testkit::{saw, until};
 use serde_json::Value;
-use std::{fs, process::Command};
+use std::{collections::BTreeSet, fs, process::Command};
 
 impl Installation {
     /// Runs a command that must succeed, and returns what it printed to standard error.
@@ -33,6 +33,21 @@ impl Installation {
         until("the new host answers", || {
             self.json(self.leader(), &format!("host show {name}"))["status"] == "ready"
         });
+    }
+
+    fn alerts(&self, host: &str) -> Vec<Value> {
+        until("the alerts are listed", || self.json(host, "alert list").as_array().cloned())
+    }
+
+    fn alert_about(&self, host: &str, name: &str) -> Option<Value> {
+        let alert = self.alerts(host).into_iter().find(|alert| alert["object_name"] == name);
+        alert.map(|alert| alert["id"].clone())
+    }
+
+    fn findings(&self, host: &str) -> BTreeSet<String> {
+        let report = self.run(host, "doctor --output json").json();
+        let findings = report["findings"].as_array().unwrap().iter();
+        findings.map(|finding| finding["code"].to_string()).collect()
     }
 }
 
@@ -81,4 +96,81 @@ fn commands_reach_the_leader_from_every_host() {
             installation.run(host, "host set b --region eu").code == 0
         });
     }
+}
+
+#[test]
+fn every_original_host_is_replaced() {
+    let Some(mut installation) = Installation::highly_available() else { return };
+    installation.wait_until_ready();
+    let backup_to = |installation: &Installation, host: &str, storages: &str| {
+        until("a backup is made", || {
+            let backup = installation.json(host, &format!("backup create postgres {storages}"));
+            backup["id"].as_str().map(String::from)
+        })
+    };
+    let only_local = backup_to(&installation, "a", "--storage local");
+    let also_offsite = backup_to(&installation, "a", "--storage local --storage vault");
+    let first_findings = installation.findings("a");
+
+    // This storage is broken for every host, so no takeover may resolve its alert.
+    let broken = installation.fleet.m.dir.join("broken");
+    let add = format!("storage add broken --kind local --path {}", broken.display());
+    installation.must_run("a", &add);
+    fs::remove_dir_all(&broken).unwrap();
+    fs::write(&broken, "").unwrap();
+    installation.run("a", "storage check broken");
+    let alert = until("the storage is an alert", || installation.alert_about("a", "broken"));
+
+    for (old, (new, number)) in HOSTS.into_iter().zip([("d", 4), ("e", 5), ("f", 6)]) {
+        installation.cut_power(old);
+        installation.join(new, number);
+        let standby = if old == "c" { "d" } else { "c" };
+        let replaced = until("the host is replaced", || {
+            let output = installation.run(standby, &format!("host replace {old} {new} --yes"));
+            output.err.contains(&format!("host {old} removed")).then_some(output)
+        });
+        // A backup that the loss has interrupted may still hold the cluster.
+        if replaced.code != 0 {
+            assert!(replaced.err.contains("cluster repair postgres"), "{replaced:?}");
+            installation.follow_advice(standby, "  mainstay cluster repair postgres");
+        }
+        if old == "a" {
+            let warning = "No other storage has 1 backup of postgres";
+            assert!(replaced.err.contains(warning), "{replaced:?}");
+            assert_eq!(installation.alert_about("c", "broken"), Some(alert.clone()));
+            installation.must_run("c", "storage remove broken --yes");
+            assert_eq!(installation.run("c", &format!("backup show {only_local}")).code, 3);
+            let kept = installation.json("c", &format!("backup show {also_offsite}"));
+            assert_eq!(kept["copies"].as_array().unwrap().len(), 1, "{kept}");
+        }
+        installation.wait_until_ready();
+    }
+
+    let new_local = backup_to(&installation, "f", "--storage local");
+    installation.must_run("d", &format!("restore run {new_local} --new again"));
+    assert_eq!(installation.query("d", "select count(*) from big"), "300000");
+    installation.must_run("e", "cluster delete again --yes");
+    installation.must_run("e", "storage check local");
+    installation.must_run("f", "backup control-plane --now");
+    installation.wait_for_restore_point(jiff::Timestamp::now());
+    installation.must_run("f", "rehearsal run");
+    until("no alert is left", || saw(installation.alerts("d")).is_empty());
+    until("the doctor finds nothing new", || {
+        saw(installation.findings("e")).is_subset(&first_findings)
+    });
+
+    // The host that gets the database's file takes new flags, and passes them on.
+    let leader = installation.leader();
+    installation.must_run(leader, "control-plane ha off");
+    let machine = installation.machine(leader);
+    machine.kill_agent();
+    machine.spawn(&["up", "--public-url", "https://new.example"], &[]);
+    let log = machine.data.with_extension("log");
+    until("the flag applies", || {
+        fs::read_to_string(&log).unwrap().contains("running at https://new.example")
+    });
+    until("it is highly available again", || {
+        installation.run(leader, "control-plane ha on").code == 0
+    });
+    installation.must_run(leader, &format!("backup verify {new_local}"));
 }
