@@ -23,6 +23,7 @@ use crate::{
 use mainstay_model::{
     ErrorCode, Result,
     cluster::DesiredState,
+    leader::ReplicationMode,
     node::{EngineState, Node, NodeObservation, NodeRole},
     output,
 };
@@ -235,6 +236,10 @@ async fn open_endpoint(cx: &StepContext<App>, topology: &Topology) -> Result<()>
             );
         }
     }
+    // While clients are kept out, the primary waits for no replica.
+    if lacks_strict_replica(&cx.app, topology).await? {
+        routes::set_mode(cx, topology, &RoutingMode::HoldAndCut).await?;
+    }
     for (node, _) in primaries {
         call_agent(cx, EnsureAccounts { plan: topology.plan(node)? }).await?;
     }
@@ -252,6 +257,17 @@ async fn open_endpoint(cx: &StepContext<App>, topology: &Topology) -> Result<()>
         .collect();
     store::clusters::update(&mut tx, &cluster).await?;
     store::commit(tx).await
+}
+
+/// Whether a write to the primary would wait for a replica that is not there, by the latest probes.
+async fn lacks_strict_replica(app: &App, topology: &Topology) -> Result<bool> {
+    if leaders::replication_mode(app, &topology.cluster).await? != ReplicationMode::Strict {
+        return Ok(false);
+    }
+    let primary = topology.primary()?;
+    let confirms =
+        |node: &Node| node.host != primary.host && app.observed(&node.id).link_up == Some(true);
+    Ok(!topology.replicas().any(confirms))
 }
 
 /// Whether the node is a replica without data. No start helps it, and the cluster's status advises

@@ -5,6 +5,7 @@ use crate::support::{
     Mainstay,
     clients::run_when_unlocked,
     durability::{CheckedLoad, signal, start_fleet, wait_for_candidates},
+    files,
     fleet::{Fleet, placement},
     lease,
 };
@@ -133,4 +134,44 @@ fn the_modes_of_mariadb_hold_through_operations() {
 #[test]
 fn the_modes_of_mysql_hold_through_operations() {
     modes_hold_through_operations("mysql");
+}
+
+/// The start after an abandoned operation writes the accounts.
+fn starts_in_strict_mode_without_a_replica(engine: &'static str, program: &str) {
+    let Some(fleet) = start_fleet(&[engine], None) else { return };
+    let Fleet { m, c, .. } = &fleet;
+    m.cli(&["node", "remove", engine, &format!("{engine}-3"), "--yes"]);
+    m.cli(&["cluster", "replication", engine, "strict"]);
+    until("strict is in force", || in_force(m, engine) == "strict");
+    let servers = c.pids_by_name(program);
+    signal(&servers, Signal::STOP);
+    let creation = m.cli(&["db-user", "create", engine, "late", "--access=read-only", "--no-wait"]);
+    let id = creation["id"].as_str().unwrap();
+    until("the user is stored", || {
+        saw(m.cli(&["db-user", "list", engine]).to_string()).contains("late")
+    });
+    m.cli(&["operation", "cancel", id, "--force", "--yes"]);
+    until("it is stuck", || saw(m.cli(&["operation", "show", id]))["status"] == "stuck");
+    for node in std::fs::read_dir(c.data.join("nodes")).unwrap().flatten() {
+        files(&node.path().join("data"))
+            .iter()
+            .for_each(|file| std::fs::remove_file(file).unwrap());
+    }
+    signal(&servers, Signal::KILL);
+    m.cli(&["operation", "abandon", id, "--yes"]);
+
+    run_when_unlocked(m, &["cluster", "start", engine]);
+    until("strict is in force again", || in_force(m, engine) == "strict");
+    assert_eq!(m.cli(&["cluster", "repair", engine, "--yes"])["status"], "running");
+    assert!(run_sql(engine, &m.credentials(engine), "create table w (id serial primary key)"));
+}
+
+#[test]
+fn mariadb_starts_in_strict_mode_without_a_replica() {
+    starts_in_strict_mode_without_a_replica("mariadb", "mariadbd");
+}
+
+#[test]
+fn mysql_starts_in_strict_mode_without_a_replica() {
+    starts_in_strict_mode_without_a_replica("mysql", "mysqld");
 }
