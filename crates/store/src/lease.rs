@@ -12,6 +12,14 @@ const SUCCESSOR: &str = "leader/successor";
 /// A standby that has not reported for this long does not count.
 const STANDBY_MAX_SILENCE_SECONDS: i64 = 30;
 
+/// Ends the write that a lost leader has left open, whose lock would last for a minute. `$1` and
+/// `$2` are the name and the value of the lease's row, which must be unchanged.
+const END_ABANDONED_WRITE: &str = "SELECT pg_terminate_backend(pid)::text \
+    FROM pg_locks JOIN pg_stat_activity USING (pid) \
+    WHERE datname = current_database() AND relation = 'write_turn'::regclass AND granted \
+    AND state = 'idle in transaction' AND state_change < now() - interval '5 seconds' \
+    AND EXISTS (SELECT FROM kv WHERE name = $1 AND value = $2)";
+
 /// The value of the lease's row at one moment: `<term> <counter>`, or `None` if there is no row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaseHeartbeat(Option<String>);
@@ -20,6 +28,11 @@ impl LeaseHeartbeat {
     /// Returns the leader's term, or 0 if no control plane has led yet.
     pub fn term(&self) -> i64 {
         self.0.as_deref().and_then(|text| text.split(' ').next()?.parse().ok()).unwrap_or(0)
+    }
+
+    /// Returns the counter of the last renewal, or `None` if the term has had none.
+    pub fn counter(&self) -> Option<u64> {
+        self.0.as_deref()?.split(' ').nth(1)?.parse().ok().filter(|counter| *counter > 0)
     }
 }
 
@@ -62,6 +75,13 @@ impl Lease {
             tx.commit().await.map_err(error).map(|()| is_taken.then_some(seen.term() + 1))
         };
         tokio::spawn(take).await.map_err(Error::internal)?
+    }
+
+    /// Frees the lock for [`Lease::take`] after the lease has run out with the value `seen`.
+    pub async fn end_abandoned_write(&self, seen: &LeaseHeartbeat) -> Result<()> {
+        let query =
+            sqlx::query(END_ABANDONED_WRITE).bind(NAME).bind(seen.0.clone().unwrap_or_default());
+        query.execute(&self.0).await.map(drop).map_err(error)
     }
 
     /// Renews the lease. `number` is the new counter: it must differ from the last one, so that

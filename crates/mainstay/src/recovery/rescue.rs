@@ -8,7 +8,8 @@
 
 use super::{new_machine, storages::open_storages};
 use crate::server::{
-    control_plane_config::ControlPlaneConfig, data_dir, move_database::NewFile, now, role,
+    control_plane_config::ControlPlaneConfig, data_dir, lease_timing::LeaseTiming,
+    move_database::NewFile, now,
 };
 use mainstay_agent::recovery;
 use mainstay_cli::{
@@ -67,7 +68,8 @@ pub(crate) async fn run(common: &Common) -> Outcome<()> {
     let agent = AgentClient::local(data_dir::socket(&dir, "agent.sock")?)?
         .with_unreachable_message(unreachable);
     agent.call(&GetLocalStatus {}).await?;
-    require_database_down(&url, role::lease_duration(&control_plane, &dir)).await?;
+    let failover_ms = LeaseTiming::read(&control_plane, &dir).slow_failover;
+    require_database_down(&url, Duration::from_millis(failover_ms)).await?;
     note(format!(
         "host {} takes the control plane, with its own copy of Mainstay's database. The last \
          changes may be missing, running operations fail, and high availability is turned off. If \

@@ -17,6 +17,7 @@ pub mod finish;
 pub mod gateway;
 mod hand_over;
 pub mod late_address;
+pub mod lease_timing;
 mod listeners;
 pub mod member;
 pub mod membership;

@@ -9,42 +9,36 @@
 use super::{
     config::Config,
     control_plane_config::{ControlPlaneConfig, term_file},
-    data_dir, data_disk, ignore_hangups, member, membership, shutdown_on_signals, up,
+    data_dir, data_disk, ignore_hangups,
+    lease_timing::{LEASE_MS, LastRenewal, LeaseTiming},
+    member, membership, shutdown_on_signals, up,
 };
 use mainstay_gateway::boot_time;
-use mainstay_model::{Error, ErrorKind, Result};
+use mainstay_model::{Error, ErrorKind, Result, fleet::AGENT_PORT};
 use mainstay_store::lease::{Lease, LeaseHeartbeat};
 use std::{
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
     time::Duration,
 };
-use tokio::time::{sleep, timeout};
+use tokio::{
+    net::TcpStream,
+    time::{sleep, timeout},
+};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval while renewals fail or are missing.
+const SHORT_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// A renewal of this many milliseconds ago should have been followed by another.
+const RENEWAL_LATE_MS: u64 = 3_000;
+/// For so long a standby tries to connect to a leader whose lease has run out. It is also the
+/// margin between the end of that lease and the takeover.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The variable that passes a term and its start time to this process across its restart.
 const TERM_VARIABLE: &str = "MAINSTAY_TERM_BEGUN";
-/// The duration of the lease if the database is not in the system cluster.
-const LEASE_MS: u64 = 8_000;
-/// How long a failover of the system cluster may take beyond twice the lease of its primary.
-const FAILOVER_MARGIN_MS: u64 = 6_000;
-/// A standby takes over when it has seen no renewal for the lease and this many milliseconds.
-const TAKEOVER_MARGIN_MS: u64 = 4_000;
 const DATABASE_DOWN: &str =
     "Mainstay's database does not answer; this host goes on as an agent until it does";
-
-/// Returns the duration of the lease: the leader steps down this long after it sent the last
-/// renewal that succeeded. The lease outlasts a failover of the system cluster, so that such a
-/// failover does not restart the leader.
-pub(crate) fn lease_duration(control_plane: &ControlPlaneConfig, data_dir: &Path) -> Duration {
-    let failover_ms = || 2 * mainstay_agent::primary_lease_ms(data_dir) + FAILOVER_MARGIN_MS;
-    Duration::from_millis(control_plane.shared.cluster.as_ref().map_or(LEASE_MS, |_| failover_ms()))
-}
-
-fn lease_ms(control_plane: &ControlPlaneConfig, data_dir: &Path) -> u64 {
-    lease_duration(control_plane, data_dir).as_millis() as u64
-}
 
 /// Serves in the right role until a signal arrives. Engines and the gateway keep running
 /// afterwards. If the role changes, this executes the program again in place of this process.
@@ -197,8 +191,9 @@ async fn renew_lease(
     let mut is_connected = false;
     loop {
         let sent = boot_time();
-        let end = confirmed + lease_ms(&control_plane, &data_dir);
-        if sent > end {
+        let lease_ms = LeaseTiming::read(&control_plane, &data_dir).lease;
+        let end = confirmed + lease_ms;
+        if sent >= end {
             return DATABASE_DOWN;
         }
         let remaining = Duration::from_millis(end - sent);
@@ -210,8 +205,28 @@ async fn renew_lease(
             Ok(Ok(false)) => return "another control plane leads; this host goes on as its standby",
             _ => {}
         }
-        sleep(POLL_INTERVAL).await;
+        let pause = if is_connected { POLL_INTERVAL } else { SHORT_POLL_INTERVAL };
+        let left = (confirmed + lease_ms).saturating_sub(boot_time());
+        sleep(pause.min(Duration::from_millis(left))).await;
     }
+}
+
+/// Whether the leader's host accepts a connection, as it does however slow its Mainstay is. A host
+/// whose address is unknown does not count as lost.
+async fn is_leader_reachable(data_dir: &Path) -> bool {
+    let Some(address) = mainstay_agent::first_host_address(data_dir) else { return true };
+    let connect = async {
+        while TcpStream::connect((address, AGENT_PORT)).await.is_err() {
+            sleep(SHORT_POLL_INTERVAL).await;
+        }
+    };
+    timeout(CONNECT_TIMEOUT, connect).await.is_ok()
+}
+
+/// Whether another host's term is over, as its last renewal is too old.
+async fn is_term_over(renewal: LastRenewal, timing: LeaseTiming, data_dir: &Path) -> bool {
+    renewal.is_overdue(timing, boot_time())
+        || renewal.has_run_out(timing, boot_time()) && !is_leader_reachable(data_dir).await
 }
 
 /// Watches the lease as a standby, and returns when this host has begun a term. Returns `None` when
@@ -220,18 +235,19 @@ async fn renew_lease(
 async fn stand_by(data_dir: &Path) -> Option<TermStart> {
     // The database's URL and the lease there, kept for as long as the URL stays the same.
     let mut connected = None;
-    // The lease's last value, and the boot time at which that value was first seen.
-    let mut last_heartbeat = None::<(LeaseHeartbeat, u64)>;
+    let mut last_renewal = None::<LastRenewal>;
     let mut last_error = None;
     loop {
-        sleep(POLL_INTERVAL).await;
+        let is_late = last_renewal.is_some_and(|last| last.age(boot_time()) > RENEWAL_LATE_MS);
+        sleep(if is_late { SHORT_POLL_INTERVAL } else { POLL_INTERVAL }).await;
         let Ok(Some(control_plane)) = ControlPlaneConfig::read(data_dir) else { continue };
         let own = &control_plane.own;
         let url = control_plane.shared.url.as_ref()?;
         let known = connected.take().filter(|(known, _)| known == url);
         connected = known.or_else(|| Some((url.clone(), Lease::at(url.reveal()).ok()?)));
         let Some((_, lease)) = &connected else { continue };
-        let heartbeat = timeout(call_timeout(last_heartbeat.is_some()), async {
+        let is_connected = last_renewal.is_some() && last_error.is_none();
+        let heartbeat = timeout(call_timeout(is_connected), async {
             lease.report_standby(&own.host).await.and(lease.read().await)
         })
         .await;
@@ -245,27 +261,28 @@ async fn stand_by(data_dir: &Path) -> Option<TermStart> {
             tracing::warn!("this standby does not reach Mainstay's database: {reason}");
         }
         last_error = error;
-        // After an outage of the store, the last leader gets the full time to renew its lease.
-        last_heartbeat = heartbeat.ok().map(|beat| {
-            last_heartbeat
-                .take()
-                .filter(|(before, _)| *before == beat)
-                .unwrap_or((beat, boot_time()))
-        });
+        let Ok(beat) = heartbeat else {
+            last_renewal = last_renewal.map(LastRenewal::after_outage);
+            continue;
+        };
+        let reading = (beat.term(), beat.counter());
+        let renewal = LastRenewal::after_reading(last_renewal, reading, boot_time());
+        last_renewal = Some(renewal);
+        let is_over =
+            is_term_over(renewal, LeaseTiming::read(&control_plane, data_dir), data_dir).await;
+        if is_over {
+            // If this fails, the database ends that write a minute later.
+            let _ = timeout(CALL_TIMEOUT, lease.end_abandoned_write(&beat)).await;
+        }
         let last_term = std::fs::read_to_string(term_file(data_dir)).unwrap_or_default();
-        // A term that this host began itself can be replaced at once. That of another host must
-        // have gone without renewal for longer than the lease, unless that host hands over.
-        let takeover_ms = lease_ms(&control_plane, data_dir) + TAKEOVER_MARGIN_MS;
-        if let Some((beat, since)) = &last_heartbeat
-            && (beat.term().to_string() == last_term
-                || boot_time() > since + takeover_ms
-                || matches!(
-                    timeout(CALL_TIMEOUT, lease.is_successor(&own.host)).await,
-                    Ok(Ok(true))
-                ))
+        // A term that this host began itself can be replaced at once. That of another host must be
+        // over, unless that host hands over.
+        if (beat.term().to_string() == last_term
+            || is_over
+            || matches!(timeout(CALL_TIMEOUT, lease.is_successor(&own.host)).await, Ok(Ok(true))))
             && !mainstay_agent::lacks_address(own.address)
             && matches!(timeout(CALL_TIMEOUT, lease.is_standby(&own.host)).await, Ok(Ok(true)))
-            && let Some(term_start) = take_lease(lease, beat, data_dir).await
+            && let Some(term_start) = take_lease(lease, &beat, data_dir).await
         {
             return Some(term_start);
         }

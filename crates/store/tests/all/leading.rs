@@ -21,6 +21,29 @@ async fn put(store: &Store, value: &str) -> mainstay_model::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_a_lost_leader_left_open_does_not_hold_up_the_next() {
+    let server = tokio::task::spawn_blocking(Server::start).await.unwrap();
+    let url = server.url("abandoned").await;
+    let store = open(&url).await;
+    let lease = Lease::at(&url).unwrap();
+    lease.take(&lease.read().await.unwrap()).await.unwrap();
+    let outdated = lease.read().await.unwrap();
+    lease.renew(1, 7).await.unwrap();
+    let last = lease.read().await.unwrap();
+    assert_eq!((outdated.counter(), last.counter()), (None, Some(7)));
+    let mut write = store.begin_write().await.unwrap();
+    let take = || tokio::time::timeout(Duration::from_secs(5), lease.take(&last));
+
+    tokio::time::sleep(Duration::from_millis(5200)).await;
+    lease.end_abandoned_write(&outdated).await.unwrap();
+    kv::put(&mut write, "a", "its leader still renews").await.unwrap();
+    tokio::time::sleep(Duration::from_millis(5200)).await;
+    lease.end_abandoned_write(&last).await.unwrap();
+    assert_eq!(take().await, Ok(Ok(Some(2))));
+    assert!(commit(write).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_leads_and_only_its_writes_succeed() {
     let server = tokio::task::spawn_blocking(Server::start).await.unwrap();
     let url = server.url("shared").await;

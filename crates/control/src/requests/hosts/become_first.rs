@@ -87,6 +87,7 @@ pub async fn become_first(
             store::storages::update(&mut tx, &storage).await?;
         }
         store::kv::put(&mut tx, claims::MOVED_AT_KEY, &now.to_string()).await?;
+        store::kv::put(&mut tx, claims::FORMER_FIRST_KEY, old.id.as_str()).await?;
         store::audit::append(&mut tx, &audit_entry(&old, &new, now)).await?;
         store::hosts::put(&mut tx, &Host { member: Some(member), ..old }).await?;
     }

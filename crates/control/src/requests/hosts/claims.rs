@@ -103,11 +103,9 @@ pub async fn claim_or_step_down(app: &App) -> Result<()> {
         return Ok(());
     }
     let (start, record) = load(app).await?;
-    let highest_claim = claims::find_highest(
-        app,
-        if start == Start::Recovered { NEW_CLAIM_TIMEOUT } else { USUAL_START_TIMEOUT },
-    )
-    .await?;
+    let limit = if start == Start::Recovered { NEW_CLAIM_TIMEOUT } else { USUAL_START_TIMEOUT };
+    let replaced = claims::host_just_replaced(app).await?.filter(|_| start == Start::Usual);
+    let highest_claim = claims::find_highest(app, limit, replaced.as_deref()).await?;
     let machine = app.first_host_description().await?.host_name;
     match decide(start, &record.claim, highest_claim, app.now(), &machine) {
         Err(replaced) => app.leadership.step_down(replaced),
@@ -165,7 +163,7 @@ pub async fn take_over(call: Call, request: dto::Confirm) -> Result<()> {
     let replaced = app.leadership.replaced().ok_or_else(already_leads)?;
     app::require_confirmation(request.confirm.as_deref(), &first.name)?;
     let (_, record) = load(app).await?;
-    let mut highest = claims::find_highest(app, NEW_CLAIM_TIMEOUT)
+    let mut highest = claims::find_highest(app, NEW_CLAIM_TIMEOUT, None)
         .await?
         .map(|(claim, _)| claim)
         .unwrap_or_default()

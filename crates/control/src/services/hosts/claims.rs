@@ -22,6 +22,13 @@ use tokio::time::timeout;
 const CLAIM_KEY: &str = "claim";
 /// The key of the time at which a standby last became the first host.
 pub(crate) const MOVED_AT_KEY: &str = "first_host_moved_at";
+/// The key of the host that was the first one before that.
+pub(crate) const FORMER_FIRST_KEY: &str = "former_first_host";
+/// How long the host from which a standby has just taken over is waited for. It is probably lost,
+/// and the API waits meanwhile.
+const FORMER_FIRST_TIMEOUT: Duration = Duration::from_millis(250);
+/// A start this soon after a change of the first host is the one that takes over.
+const TAKEOVER_SECONDS: f64 = 10.0;
 
 /// What the store holds about this control plane's claim.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -83,14 +90,28 @@ pub(crate) async fn fetch_host_claim(entry: &HostEntry) -> Option<(LeadershipCla
     Some((entry.agent.call(&ShowClaim {}).await.ok()?, format!("host {}", entry.host.name)))
 }
 
-/// The highest claim of the hosts and storages that answer within `limit`, and its source.
+/// Returns the ID of the former first host, if this host has just taken over from it.
+pub(crate) async fn host_just_replaced(app: &App) -> Result<Option<String>> {
+    let moved_at = app.stored_value(MOVED_AT_KEY).await?.as_deref().and_then(Time::parse);
+    let is_recent = moved_at.is_some_and(|at| app.now().seconds_since(at) < TAKEOVER_SECONDS);
+    Ok(app.stored_value(FORMER_FIRST_KEY).await?.filter(|_| is_recent))
+}
+
+/// The highest claim of the hosts and storages that answer within `limit`, and its source. The host
+/// `replaced` gets less time.
 pub(crate) async fn find_highest(
     app: &App,
     limit: Duration,
+    replaced: Option<&str>,
 ) -> Result<Option<(LeadershipClaim, String)>> {
     let hosts = app.agent.joined_hosts();
     let specs = all_storages(app).await?;
-    let mut calls: Vec<_> = hosts.iter().map(|entry| fetch_host_claim(entry).boxed()).collect();
+    let mut calls = vec![];
+    for entry in &hosts {
+        let is_replaced = replaced == Some(entry.host.id.as_str());
+        let limit = if is_replaced { FORMER_FIRST_TIMEOUT } else { limit };
+        calls.push(async move { timeout(limit, fetch_host_claim(entry)).await.ok()? }.boxed());
+    }
     for spec in &specs {
         let call = async move {
             Some((
