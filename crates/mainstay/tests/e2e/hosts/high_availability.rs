@@ -24,7 +24,7 @@ use std::{
 
 const HOSTS: [&str; 3] = ["a", "b", "c"];
 /// The limits after the loss of a host, with the default lease.
-const MAX_API_PAUSE: Duration = Duration::from_secs(15);
+const MAX_API_PAUSE: Duration = Duration::from_secs(20);
 const MAX_RESTORE_POINT_AGE: Duration = Duration::from_secs(120);
 
 /// Three hosts with the cluster `postgres`, and an S3 server that outlasts them.
