@@ -74,7 +74,7 @@ pub(super) struct Attempt<'a> {
     unplaced: HashSet<u64>,
     /// The tables in which a row does not get its earlier state back.
     incomplete: BTreeSet<usize>,
-    /// The kept rows of the tables in which rows may have exchanged their keys.
+    /// Those rows, for the tables in which rows may have exchanged their keys.
     kept_updates: BTreeMap<usize, KeptRows>,
     /// The keys of the rows that a count would have deleted.
     freed_keys: HashSet<u64>,
@@ -108,12 +108,13 @@ impl<'a> Attempt<'a> {
         let mut number = 0;
         for phase in Phase::ALL {
             for table in (0..context.tables.len()).filter(|t| context.tables[*t].has(phase)) {
-                let mut reader = ChangeReader::open(context.dir, table, phase)?;
-                while let Some(batch) = reader.next_batch()? {
+                let mut batches = ChangeReader::open(context.dir, table, phase)?.read_ahead();
+                while let Some(batch) = batches.next().await? {
                     let item = |(number, change)| Item { number, change, now: None };
                     let mut items = Vec::from_iter((number..).zip(batch).map(item));
                     number += items.len();
-                    let is_plain = phase == Phase::Updated && !context.tables[table].is_permuted;
+                    let is_plain =
+                        phase == Phase::Updated && !context.tables[table].may_exchange_keys;
                     if is_plain && context.mode == Mode::Revert {
                         items = attempt.revert_untouched(live, table, items).await?;
                     }
@@ -204,10 +205,10 @@ impl<'a> Attempt<'a> {
                 && !excluded.lost.is_empty()
                 && excluded.lost.contains(&context.content_hash(table, item.change.row()))
         };
-        // A later write to any column of such a row belongs to the row that had another key.
+        // A later write to any column of such a row may belong to the row that had another key.
         let is_entangled = |item: &Item| {
             let content = |row: &Row| context.content_hash(table, row);
-            context.tables[table].is_permuted
+            context.tables[table].may_exchange_keys
                 && item.now.as_ref().map(content) != item.change.after().map(content)
         };
         for item in items {
@@ -215,10 +216,12 @@ impl<'a> Attempt<'a> {
                 (Decision::Nothing, _) => self.counts[table].unchanged += 1,
                 (Decision::Keep(reason), _) => self.keep(table, &item, &reason)?,
                 (_, Some(reason)) => self.keep(table, &item, reason)?,
-                (Decision::Update(_), _) if is_entangled(&item) => {
-                    self.keep(table, &item, &Reason::ChangedSince)?;
+                (Decision::Update(columns), _) => {
+                    if is_entangled(&item) {
+                        self.note_incomplete(table, &item.change);
+                    }
+                    by_columns.entry(columns).or_default().push(item);
                 }
-                (Decision::Update(columns), _) => by_columns.entry(columns).or_default().push(item),
                 _ if is_moved(&item) => self.keep(table, &item, &Reason::KeepsNewKey)?,
                 _ => by_columns.entry(vec![]).or_default().push(item),
             }
@@ -227,13 +230,18 @@ impl<'a> Attempt<'a> {
         Ok(by_columns.into_iter().map(statement).collect())
     }
 
+    /// Notes a row that does not get all of its earlier state back.
+    fn note_incomplete(&mut self, table: usize, change: &RowChange) {
+        self.incomplete.extend(change.before().map(|_| table));
+        let is_update = matches!(change, RowChange::Updated { .. });
+        if is_update && self.context.tables[table].may_exchange_keys {
+            self.kept_updates.entry(table).or_default().add(change);
+        }
+    }
+
     fn keep(&mut self, table: usize, item: &Item, reason: &Reason) -> Result<()> {
         self.counts[table].kept += 1;
-        self.incomplete.extend(item.change.before().map(|_| table));
-        let is_update = matches!(item.change, RowChange::Updated { .. });
-        if is_update && self.context.tables[table].may_exchange_keys {
-            self.kept_updates.entry(table).or_default().add(&item.change);
-        }
+        self.note_incomplete(table, &item.change);
         if let RowChange::Deleted(row) = &item.change {
             let saved = &self.context.tables[table];
             if saved.moves == Moves::SameContent {

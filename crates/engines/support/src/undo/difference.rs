@@ -5,7 +5,7 @@
 
 use super::{
     display::{Names, RowList},
-    rows::{RowFile, RowReader, collect_batch, decode, size, values},
+    rows::{RowFile, RowReader, collect_batch, decode, records, size, values},
     rule::RowChange,
 };
 use foldhash::quality::RandomState;
@@ -20,6 +20,7 @@ use std::{
     hash::{BuildHasher, Hash, Hasher},
     path::{Path, PathBuf},
 };
+use tokio::task::JoinHandle;
 
 const TABLES_FILE: &str = "tables.json";
 /// The size of the earlier state's rows that are compared in memory.
@@ -63,7 +64,7 @@ pub struct SavedTable {
     /// Whether updated rows have only exchanged their content, as when keys were swapped or shifted.
     pub is_permuted: bool,
     /// Whether a row may have got the key of another one. That takes a deferrable key, for which
-    /// the engine sets this, or other writes than one update of each row.
+    /// the engine sets this, other writes than one update of each row, or a permutation.
     pub may_exchange_keys: bool,
 }
 
@@ -159,10 +160,27 @@ impl ChangeReader {
         }))
     }
 
-    pub fn next_batch(&mut self) -> Result<Option<Vec<RowChange>>> {
+    pub fn next_batch(&mut self) -> Result<Batch> {
         let both =
             |change: &RowChange| change.before().into_iter().chain(change.after()).map(size).sum();
         collect_batch(|| self.next(), both)
+    }
+
+    pub fn read_ahead(mut self) -> ReadAhead {
+        ReadAhead(tokio::task::spawn_blocking(move || (self.next_batch(), self)))
+    }
+}
+
+type Batch = Option<Vec<RowChange>>;
+
+/// Reads the next batch while the server works on the last one.
+pub(super) struct ReadAhead(JoinHandle<(Result<Batch>, ChangeReader)>);
+
+impl ReadAhead {
+    pub async fn next(&mut self) -> Result<Batch> {
+        let (batch, reader) = (&mut self.0).await.map_err(Error::internal)?;
+        *self = reader.read_ahead();
+        batch
     }
 }
 
@@ -235,6 +253,7 @@ impl RowSaver {
         table.moves = table.find_moves(effects, balance == 0);
         table.is_permuted =
             updated_balance.is_some_and(|sum| sum == 0 || sum.wrapping_add(balance) == 0);
+        table.may_exchange_keys |= table.is_permuted;
         if rows != [0; 3] {
             self.tables.push(table);
         }
@@ -331,25 +350,24 @@ impl Comparison {
     }
 
     fn compare_in_memory(&mut self, before: &Path, after: &Path) -> Result<()> {
+        let bytes = files::read(before)?;
         // The rows keep the order in which they were read.
-        let mut earlier: Vec<Option<Vec<u8>>> = vec![];
-        let mut places = HashMap::with_hasher(RandomState::default());
-        let mut input = RowReader::open(before)?;
-        while let Some(record) = input.next()? {
-            if places.insert(self.key(&record), earlier.len()).is_some() {
+        let mut earlier = Vec::from_iter(records(&bytes)?.into_iter().map(Some));
+        let mut places = HashMap::with_capacity_and_hasher(earlier.len(), RandomState::default());
+        for (place, record) in earlier.iter().flatten().enumerate() {
+            if places.insert(self.key(record), place).is_some() {
                 return Err(Error::integrity("two restored rows of a table have the same key"));
             }
-            earlier.push(Some(record));
         }
         let mut input = RowReader::open(after)?;
         while let Some(record) = input.next()? {
             match places.get(&self.key(&record)).and_then(|place| earlier[*place].take()) {
                 Some(old) if old == record => self.totals.same_rows += 1,
                 Some(old) => {
-                    self.updated.push_record(&old)?;
+                    self.updated.push_record(old)?;
                     self.updated.push_record(&record)?;
                     self.totals.rows[Phase::Updated as usize] += 1;
-                    let change = self.content_hash(&record).wrapping_sub(self.content_hash(&old));
+                    let change = self.content_hash(&record).wrapping_sub(self.content_hash(old));
                     if change != 0 {
                         let sum = self.totals.updated_balance.unwrap_or(0);
                         self.totals.updated_balance = Some(sum.wrapping_add(change));
@@ -364,9 +382,9 @@ impl Comparison {
             }
         }
         for record in earlier.into_iter().flatten() {
-            self.deleted.push_record(&record)?;
+            self.deleted.push_record(record)?;
             self.totals.rows[Phase::Deleted as usize] += 1;
-            self.totals.balance = self.totals.balance.wrapping_sub(self.content_hash(&record));
+            self.totals.balance = self.totals.balance.wrapping_sub(self.content_hash(record));
         }
         Ok(())
     }

@@ -1,5 +1,6 @@
-//! Finds an updated row that has taken over the content of a kept one, as after their keys were
-//! swapped. Reverting only that row would overwrite the last copy of this content.
+//! Finds an updated row that has taken over the content of one that was written since, as after
+//! their keys were swapped. Reverting it would overwrite the last copy of this content, or leave
+//! the later write under the wrong key.
 
 use super::rule::RowChange;
 use foldhash::quality::RandomState;

@@ -69,10 +69,27 @@ impl RowReader {
         let length = u64::from_le_bytes(length);
         let mut record = Vec::with_capacity(BUFFER_BYTES.min(length as usize));
         if self.0.by_ref().take(length).read_to_end(&mut record)? as u64 != length {
-            return Err(Error::internal("a file of saved rows is cut off"));
+            return Err(cut_off());
         }
         Ok(Some(record))
     }
+}
+
+fn cut_off() -> Error {
+    Error::internal("a file of saved rows is cut off")
+}
+
+/// Returns the records of a whole [`RowFile`].
+pub(super) fn records(mut bytes: &[u8]) -> Result<Vec<&[u8]>> {
+    let mut records = vec![];
+    while !bytes.is_empty() {
+        let (length, rest) = bytes.split_first_chunk().ok_or_else(cut_off)?;
+        let length = u64::from_le_bytes(*length) as usize;
+        let (record, rest) = rest.split_at_checked(length).ok_or_else(cut_off)?;
+        records.push(record);
+        bytes = rest;
+    }
+    Ok(records)
 }
 
 /// Returns the values of a record.

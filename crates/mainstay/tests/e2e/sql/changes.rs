@@ -204,8 +204,8 @@ fn swapped_keys_are_undone_only_together(w: &World) {
     let shop = w.database("shop", None);
     let seats = || Vec::from_iter(shop.run(SEATS).split_whitespace()).join(" ");
     shop.run(
-        "CREATE TABLE seats (id int PRIMARY KEY, guest varchar(9), paid int);
-         INSERT INTO seats VALUES (1, 'ann', 0), (2, 'bob', 0);
+        "CREATE TABLE seats (id int PRIMARY KEY, guest varchar(9), paid int, meal int);
+         INSERT INTO seats VALUES (1, 'ann', 0, 0), (2, 'bob', 0, 0);
          BEGIN; UPDATE seats SET id = 9 WHERE id = 1; UPDATE seats SET id = 1 WHERE id = 2;
          UPDATE seats SET id = 2 WHERE id = 9; COMMIT;",
     );
@@ -223,7 +223,7 @@ fn swapped_keys_are_undone_only_together(w: &World) {
 
     // The keys are rotated, and other values change with them.
     shop.run(
-        "INSERT INTO seats VALUES (3, 'cy', 0);
+        "INSERT INTO seats VALUES (3, 'cy', 0, 0);
          BEGIN; UPDATE seats SET id = id + 12, paid = 7; UPDATE seats SET id = id % 3 + 1; COMMIT;
          UPDATE seats SET guest = 'bo' WHERE guest = 'bob'",
     );
@@ -232,7 +232,12 @@ fn swapped_keys_are_undone_only_together(w: &World) {
     let refused = w.m.try_cli(&undo);
     assert!(refused.code != 0 && refused.err.contains("could be lost"), "{refused:?}");
     assert_eq!(seats(), "1cy7 2ann7 3bo7");
-    shop.run("UPDATE seats SET guest = 'bob' WHERE guest = 'bo'");
+    // This later write is to a column that the change seems to have left as it was.
+    shop.run("UPDATE seats SET guest = 'bob', meal = 1 WHERE guest = 'bo'");
+    let refused = w.m.try_cli(&undo);
+    assert!(refused.code != 0 && refused.err.contains("could be lost"), "{refused:?}");
+    assert_eq!(seats(), "1cy7 2ann7 3bob7");
+    shop.run("UPDATE seats SET meal = 0 WHERE meal = 1");
     w.m.cli(&undo);
     assert_eq!(seats(), "1ann0 2bob0 3cy0");
 }
