@@ -1,6 +1,7 @@
 """The undo of an UPDATE of 100,000 rows, beside a point-in-time restore by pgBackRest and a join by hand.
 
-The database has --size GB of other tables. It also measures how soon a change is listed.
+The database has --size GB of other tables, which are vacuumed so that no round meets autovacuum.
+It also measures how soon a change is listed.
 With --rows 10000000, the peak of Mainstay's memory is the figure that matters.
 """
 
@@ -12,6 +13,8 @@ from common import Mainstay, Scratch, describe_steps, parser, run, same, scale_o
 from peers import PgBackRest, Postgres
 
 MISTAKE = "UPDATE orders SET cents = 0"
+# Otherwise each round would have the dead rows of the earlier ones.
+COMPACT = "VACUUM (FULL, ANALYZE) orders"
 SUM = "SELECT sum(cents) FROM orders"
 TIMEOUT_SECONDS = 300
 
@@ -32,6 +35,7 @@ def wait_until_listed(m: Mainstay, known: int) -> list[Any]:
 
 def undo(m: Mainstay) -> tuple[float, float]:
     """Returns the seconds until the mistake is listed, and those of its undo."""
+    m.psql("shop", COMPACT)
     expected = m.psql("shop", SUM)
     m.cli("backup", "create", "shop")
     known = len(m.get("/clusters/shop/changes")["items"])
@@ -48,6 +52,7 @@ def undo(m: Mainstay) -> tuple[float, float]:
 
 def repair_by_hand(server: Postgres, peer: PgBackRest, scratch: str) -> float:
     """The peer is told the exact time of the mistake."""
+    server.psql(COMPACT)
     expected = server.psql(SUM)
     server.psql("UPDATE orders SET cents = cents WHERE id = 1")
     peer.backup()
@@ -85,7 +90,7 @@ def main() -> None:
     options_parser.add_argument("--without-peer", action="store_true")
     options = options_parser.parse_args()
     for size in options.sizes:
-        fill = ["-i", "-q", "-I", "dtGp", "-s", str(scale_of_size(size))]
+        fill = ["-i", "-q", "-I", "dtGvp", "-s", str(scale_of_size(size))]
         title = f"Undo of {options.rows} rows beside {size} GB"
         with Mainstay() as m:
             m.cli("cluster", "create", "shop", "--engine", "postgres")

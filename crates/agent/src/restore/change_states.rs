@@ -29,8 +29,8 @@ use std::{collections::BTreeSet, path::PathBuf};
 type Started = std::result::Result<[Node; 2], String>;
 
 impl Agent {
-    /// Returns the instances before and after the change. The caller ends them, also after an
-    /// error.
+    /// Returns the instances before and after the change. They run until their nodes are
+    /// removed, also after an error.
     pub(super) async fn start_change_states(
         &self,
         verb: &SaveChangedRows,

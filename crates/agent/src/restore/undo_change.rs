@@ -8,13 +8,12 @@ use crate::{
         heartbeat::{cancellable_with_heartbeat, with_heartbeat},
         volumes::Label,
     },
-    restore::{disk_watch::RestorePurpose, stage_restore::isolated_instance_id},
+    restore::disk_watch::RestorePurpose,
 };
 use mainstay_drivers::{
     changes::{ChangeLog, KEPT_FILE, SAMPLE_FILE, UndoSpec},
     engine::NodePlan,
     files,
-    runtime::StopMode,
 };
 use mainstay_model::{Error, ErrorCode, Result, change::UndoCounts};
 use mainstay_rpc::verbs::{
@@ -90,12 +89,8 @@ impl Agent {
         root.discard(&unfinished)?;
         root.ensure_dir(&unfinished, None)?;
         let dir = root.path().join(&unfinished);
-        let mut saved = Box::pin(self.compare_instances(&verb, &label, &dir, context)).await;
-        for plan in verb.restores.iter().map(|restore| &restore.plan) {
-            let instance = isolated_instance_id(&plan.id, &label);
-            saved = saved.and(self.remove_isolated_instance(&instance, StopMode::Kill).await);
-        }
-        if let Err(e) = saved {
+        // The instances end when their nodes are removed.
+        if let Err(e) = Box::pin(self.compare_instances(&verb, &label, &dir, context)).await {
             blocking(move || root.discard(&unfinished)).await?;
             return Err(e);
         }

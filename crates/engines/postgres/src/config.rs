@@ -382,7 +382,8 @@ pub(super) fn without_inherited(auto_conf: &str) -> String {
 /// Returns `postgresql.auto.conf` for restored data. It also lacks the settings with which a
 /// superuser's `ALTER SYSTEM` would start the original's jobs in a copy.
 pub(super) fn restored_auto_conf(auto_conf: &str) -> String {
-    without_settings(&without_inherited(auto_conf), &[PRELOAD_SETTING, LAUNCH_JOBS, "fsync"])
+    let names = [PRELOAD_SETTING, LAUNCH_JOBS, "fsync", "full_page_writes"];
+    without_settings(&without_inherited(auto_conf), &names)
 }
 
 fn without_settings(auto_conf: &str, names: &[&str]) -> String {

@@ -6,7 +6,7 @@
 
 use super::{
     heap::{Tuple, filenode_map, scan},
-    relation::{FIRST_USER_OID, LARGE_OBJECTS, Relation, databases, relations},
+    relation::{Relation, databases, is_catalogue, relations},
 };
 use mainstay_drivers::{Result, partial::OmittedFiles};
 use std::{
@@ -62,8 +62,11 @@ pub(super) fn next_files(
         !wanted.is_only_read || database_names.iter().all(|(_, name)| *name != wanted.database);
     for database in databases(&candidates) {
         let is_wanted = is_named(database, &wanted.database);
+        let is_opened = is_wanted
+            || is_named(database, "postgres")
+            || opens_all && !(wanted.is_only_read && database == TEMPLATE1);
         // Nobody can connect to template0.
-        if database == TEMPLATE0 || !(opens_all || is_wanted || is_named(database, "postgres")) {
+        if database == TEMPLATE0 || !is_opened {
             continue;
         }
         let in_database = candidates
@@ -89,10 +92,6 @@ pub(super) fn next_files(
         .filter(|path| Relation::from_path(path).is_none_or(|relation| chosen.contains(&relation)))
         .cloned()
         .collect())
-}
-
-fn is_catalogue(oid: u32) -> bool {
-    oid < FIRST_USER_OID && !LARGE_OBJECTS.contains(&oid)
 }
 
 fn oid_and_name(row: Tuple) -> Option<(u32, String)> {

@@ -72,8 +72,10 @@ impl PartialRestores for Postgres {
 
     async fn add_placeholders(&self, node: &Node, omitted: &OmittedFiles) -> Result<()> {
         on_files(node, omitted, placeholders::add).await?;
-        // The agent syncs the recovered files with one call. The end of the restore removes this.
-        let settings = read_auto_conf(&node.paths.data).await? + "fsync = off\n";
+        // The agent syncs the recovered files with one call, and begins again after a crash. The end
+        // of the restore removes this.
+        let settings =
+            read_auto_conf(&node.paths.data).await? + "fsync = off\nfull_page_writes = off\n";
         node.put_files(vec![private_file(auto_conf_path(&node.paths.data), settings)]).await?;
         chown_to_node_user(node, &node.paths.data).await
     }

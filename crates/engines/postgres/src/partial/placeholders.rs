@@ -6,20 +6,23 @@
 //! copy files. They copy all files of a database's directory, so a marker that is named after its
 //! directory shows where placeholders were copied to.
 
-use super::relation::{Relation, databases, relations};
+use super::relation::{Relation, databases, is_catalogue, relations};
 use mainstay_drivers::{Result, files, partial::OmittedFiles};
 use mainstay_model::{Error, ErrorCode};
 use std::path::Path;
 
 const MARKER_PREFIX: &str = "mainstay_placeholders_";
 
-/// Creates a placeholder for each omitted file, and a marker in each database that has some.
+/// Creates a placeholder for each omitted file, and a marker in each database that has some. The
+/// many small catalogues need none, as they are omitted only in databases that nobody opens.
 pub(super) fn add(data: &Path, omitted: &OmittedFiles) -> Result<()> {
     for database in databases(&relations(omitted)) {
         files::create(data.join(format!("base/{database}/{MARKER_PREFIX}{database}")))?;
     }
     for (path, size) in omitted {
-        files::create(data.join(path))?.set_len(*size)?;
+        if Relation::from_path(path).is_none_or(|relation| !is_catalogue(relation.filenode)) {
+            files::create(data.join(path))?.set_len(*size)?;
+        }
     }
     Ok(())
 }

@@ -37,6 +37,10 @@ pub(super) fn relations(omitted: &OmittedFiles) -> BTreeSet<Relation> {
     omitted.keys().filter_map(|path| Relation::from_path(path)).collect()
 }
 
+pub(super) fn is_catalogue(oid: u32) -> bool {
+    oid < FIRST_USER_OID && !LARGE_OBJECTS.contains(&oid)
+}
+
 pub(super) fn databases(relations: &BTreeSet<Relation>) -> BTreeSet<u32> {
     relations.iter().map(|relation| relation.database).collect()
 }

@@ -43,6 +43,17 @@ pub(super) async fn read_columns(admin: &Session, table: u32) -> Result<Vec<Colu
     admin.query(COLUMNS, &[&table]).await.map_err(sql(ACTION))?.iter().map(column).collect()
 }
 
+/// The same as [`printed`] for a value of this type, in less time for the usual ones.
+pub(super) fn printed_as(value: &str, kind: &str) -> String {
+    const PLAIN: [&str; 7] =
+        ["smallint", "integer", "bigint", "numeric", "text", "character varying", "uuid"];
+    let name = kind.split('(').next().unwrap_or(kind);
+    match PLAIN.contains(&name) {
+        true => format!("({value}::pg_catalog.text COLLATE \"C\")"),
+        false => printed(value),
+    }
+}
+
 /// Returns an expression for a value as its type prints it. A cast to `text` may print less.
 pub(super) fn printed(value: &str) -> String {
     format!(

@@ -5,7 +5,7 @@
 //! are compared. Just the other rows are printed.
 
 use super::{
-    columns::printed,
+    columns::printed_as,
     definition::{Definition, LOCK_TIMEOUT, admin_session, changed_tables, read_all},
     sequences::{SavedSequences, positions},
 };
@@ -97,7 +97,8 @@ pub(crate) async fn save(
                 return Err(old.refusal("got another definition in the same transaction"));
             }
             progress.start_phase(&format!("reading the rows of {}", sanitize(&table.name)));
-            let values = Vec::from_iter(table.columns.iter().map(|name| printed(&ident(name))));
+            let columns = table.columns.iter().zip(&table.types);
+            let values = Vec::from_iter(columns.map(|(name, kind)| printed_as(&ident(name), kind)));
             let mut files = saver.begin_table()?;
             let (mut old_leaves, leaves) = tokio::try_join!(before.leaves(old), after.leaves(new))?;
             for (oid, leaf) in leaves {

@@ -3,7 +3,7 @@
 //! A statement gets one array of texts for each column that it needs, and sees them as the rows `m`.
 
 use super::{
-    columns::{Column, printed},
+    columns::{Column, printed, printed_as},
     definition::Definition,
     keys::UniqueKey,
 };
@@ -158,7 +158,7 @@ impl LiveTable {
 
     /// Prints a column of the live row `l`. A value of another type is converted back, if possible.
     fn stored(&self, index: usize) -> String {
-        let text = printed(&format!("l.{}", self.name(index)));
+        let text = printed_as(&format!("l.{}", self.name(index)), self.kind(index));
         let former = &self.saved.types[index];
         let is_converted = self.kind(index) != former && self.kind(index) != "jsonb";
         match is_converted && self.known_types.contains(former) {
