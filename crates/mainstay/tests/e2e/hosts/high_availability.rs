@@ -1,8 +1,10 @@
 //! The control plane with its database in a cluster on its own hosts, which are lost.
 
 mod messages;
+mod packages;
 mod patches;
 mod replaced;
+mod walk;
 
 use crate::support::{
     CommandOutput, binary, decode_output,
@@ -18,27 +20,34 @@ use mainstay_testkit::{saw, until};
 use serde_json::Value;
 use std::{
     io::Write,
+    path::Path,
     process::Command,
     time::{Duration, Instant},
 };
 
 const HOSTS: [&str; 3] = ["a", "b", "c"];
 /// The limits after the loss of a host, with the default lease.
-const MAX_API_PAUSE: Duration = Duration::from_secs(20);
+const MAX_API_PAUSE: Duration = Duration::from_secs(15);
 const MAX_RESTORE_POINT_AGE: Duration = Duration::from_secs(120);
 
 /// Three hosts with the cluster `postgres`, and an S3 server that outlasts them.
 struct Installation {
     minio: Minio,
     added: Vec<Machine>,
+    /// The hosts that have no power.
+    off: Vec<String>,
     fleet: Fleet,
 }
 
 impl Installation {
+    fn new(fleet: Fleet, minio: Minio) -> Installation {
+        Installation { minio, added: vec![], off: vec![], fleet }
+    }
+
     fn start() -> Option<Installation> {
         let fleet = start_fleet(&["postgres"], None)?;
         wait_for_candidates(&fleet.m, "postgres", 2);
-        Some(Installation { minio: Minio::start_at(FIRST_HOST)?, added: vec![], fleet })
+        Some(Installation::new(fleet, Minio::start_at(FIRST_HOST)?))
     }
 
     /// Also gives the cluster PITR and an off-site restore point, and saves the kit.
@@ -74,18 +83,18 @@ impl Installation {
         [b, c].into_iter().chain(&mut self.added).find(|machine| machine.name == host).unwrap()
     }
 
+    fn find_machine(&self, host: &str) -> &Machine {
+        let Fleet { b, c, .. } = &self.fleet;
+        [b, c].into_iter().chain(&self.added).find(|machine| machine.name == host).unwrap()
+    }
+
     fn command(&self, host: &str) -> Command {
-        let Fleet { m, b, c, .. } = &self.fleet;
-        match host {
-            "a" => {
-                let mut command = m.wrapped_command(binary());
-                command.arg("--data-dir").arg(m.data());
-                command
-            }
-            "b" => b.mainstay(),
-            "c" => c.mainstay(),
-            _ => self.added.iter().find(|machine| machine.name == host).unwrap().mainstay(),
+        if host != "a" {
+            return self.find_machine(host).mainstay();
         }
+        let mut command = self.fleet.m.wrapped_command(binary());
+        command.arg("--data-dir").arg(self.fleet.m.data());
+        command
     }
 
     /// Runs the command line on a host, as a person there would.
@@ -99,11 +108,38 @@ impl Installation {
         if output.code == 0 { output.json() } else { Value::Null }
     }
 
+    /// Runs a command that must succeed, and returns what it printed to standard error.
+    fn must_run(&self, host: &str, line: &str) -> String {
+        let output = self.run(host, line);
+        assert_eq!(output.code, 0, "{line} on {host}: {output:?}");
+        output.err
+    }
+
+    /// Joins a new machine to whichever host leads.
+    fn join(&mut self, name: &'static str, number: u8, disk: Option<&Path>) {
+        let mut machine = self.fleet.add_empty_on(name, number, disk);
+        let token = until("a token is issued", || {
+            Some(self.json(self.leader(), "host token")).filter(Value::is_object)
+        });
+        let mut join = machine.mainstay();
+        join.args(["agent", "join", "--name", name]);
+        join.args(["--server", token["server"].as_str().unwrap()]);
+        join.args(["--token", token["token"].as_str().unwrap()]);
+        let joined = decode_output(join.output().unwrap());
+        assert_eq!(joined.code, 0, "{joined:?}");
+        machine.spawn(&["agent", "run"], &[]);
+        self.added.push(machine);
+        until("the new host answers", || {
+            self.json(self.leader(), &format!("host show {name}"))["status"] == "ready"
+        });
+    }
+
     /// Only a host that leads, or did so when it lost power, has a `server.json`.
     fn leader(&self) -> &'static str {
         let Fleet { m, b, c, .. } = &self.fleet;
         let others = [b, c].into_iter().chain(&self.added).map(|it| (it.name, it.data.clone()));
-        let hosts = Vec::from_iter([("a", m.data())].into_iter().chain(others));
+        let mut hosts = Vec::from_iter([("a", m.data())].into_iter().chain(others));
+        hosts.retain(|(host, _)| !self.off.iter().any(|off| off == host));
         until("a host leads", || {
             let mut serving = hosts.iter().filter(|(_, data)| data.join("server.json").exists());
             let leader =
@@ -130,15 +166,26 @@ impl Installation {
     }
 
     fn cut_power(&mut self, host: &str) {
+        self.off.push(host.into());
         if host == "a" { self.fleet.m.cut_power() } else { self.machine(host).cut_power() }
     }
 
-    fn boot(&mut self, host: &str) {
-        if host == "a" {
-            self.fleet.m.spawn()
-        } else {
-            self.machine(host).spawn(&["agent", "run"], &[])
+    /// Also cuts the link, so that nothing ends the host's connections. The first host keeps its
+    /// link, as the bridge and the S3 server are in its network.
+    fn unplug(&mut self, host: &str) {
+        if host != "a" {
+            self.machine(host).set_link_up(false);
         }
+        self.cut_power(host);
+    }
+
+    fn boot(&mut self, host: &str) {
+        self.off.retain(|off| off != host);
+        if host == "a" {
+            return self.fleet.m.spawn();
+        }
+        self.machine(host).set_link_up(true);
+        self.machine(host).spawn(&["agent", "run"], &[]);
     }
 
     /// Waits until the off-site restore point has passed `at`. Returns its greatest age until then.

@@ -100,6 +100,7 @@ impl Drop for Namespace {
 /// A host other than the first.
 pub struct Machine {
     pub name: &'static str,
+    pub address: String,
     pub data: PathBuf,
     pub program: String,
     flags: Vec<String>,
@@ -157,6 +158,11 @@ impl Machine {
 
     pub fn command(&self, program: &str) -> Command {
         self.namespace.command(program)
+    }
+
+    /// Returns the path of its network namespace.
+    pub fn network(&self) -> PathBuf {
+        self.namespace.path().into()
     }
 
     /// Returns the command line that runs on this machine.
@@ -330,7 +336,12 @@ impl Fleet {
 
     /// Adds a machine at `10.77.0.n` that has not joined. Drop it before the fleet.
     pub fn add_empty(&self, name: &'static str, n: u8) -> Machine {
-        empty_machine(&self.m, &self.entered.namespace, (name, n), &self.flags, None)
+        self.add_empty_on(name, n, None)
+    }
+
+    /// Does the same with the data directory below `disk`, if given.
+    pub fn add_empty_on(&self, name: &'static str, n: u8, disk: Option<&Path>) -> Machine {
+        empty_machine(&self.m, &self.entered.namespace, (name, n), &self.flags, disk)
     }
 
     /// Starts the three hosts with `program`. The data directory of `b` is below `disk`, if given.
@@ -419,10 +430,19 @@ fn empty_machine(
             .ip(&format!("link add to-{name} type veth peer name eth0 netns {}", namespace.0.id()))
     );
     assert!(first.ip(&format!("link set to-{name} master br0 up")));
-    assert!(namespace.ip(&format!("address add 10.77.0.{n}/24 dev eth0")));
+    let address = format!("10.77.0.{n}");
+    assert!(namespace.ip(&format!("address add {address}/24 dev eth0")));
     assert!(namespace.ip("link set eth0 up"));
-    let data = disk.filter(|_| name == "b").unwrap_or(&m.dir).join(name);
-    Machine { name, data, program: m.program.clone(), flags: flags.into(), namespace, agent: None }
+    let data = disk.filter(|_| name != "c").unwrap_or(&m.dir).join(name);
+    Machine {
+        name,
+        address,
+        data,
+        program: m.program.clone(),
+        flags: flags.into(),
+        namespace,
+        agent: None,
+    }
 }
 
 pub fn token(m: &Mainstay, region: &str) -> String {

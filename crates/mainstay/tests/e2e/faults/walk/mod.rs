@@ -5,7 +5,7 @@
 mod checks;
 pub mod client;
 mod commands;
-mod deck;
+pub mod deck;
 mod model;
 mod settings;
 

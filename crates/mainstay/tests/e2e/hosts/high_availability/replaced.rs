@@ -9,32 +9,6 @@ use serde_json::Value;
 use std::{collections::BTreeSet, fs, process::Command};
 
 impl Installation {
-    /// Runs a command that must succeed, and returns what it printed to standard error.
-    fn must_run(&self, host: &str, line: &str) -> String {
-        let output = self.run(host, line);
-        assert_eq!(output.code, 0, "{line} on {host}: {output:?}");
-        output.err
-    }
-
-    /// Joins a new machine to whichever host leads.
-    fn join(&mut self, name: &'static str, number: u8) {
-        let mut machine = self.fleet.add_empty(name, number);
-        let token = until("a token is issued", || {
-            Some(self.json(self.leader(), "host token")).filter(Value::is_object)
-        });
-        let mut join = machine.mainstay();
-        join.args(["agent", "join", "--name", name]);
-        join.args(["--server", token["server"].as_str().unwrap()]);
-        join.args(["--token", token["token"].as_str().unwrap()]);
-        let joined = decode_output(join.output().unwrap());
-        assert_eq!(joined.code, 0, "{joined:?}");
-        machine.spawn(&["agent", "run"], &[]);
-        self.added.push(machine);
-        until("the new host answers", || {
-            self.json(self.leader(), &format!("host show {name}"))["status"] == "ready"
-        });
-    }
-
     fn alerts(&self, host: &str) -> Vec<Value> {
         until("the alerts are listed", || self.json(host, "alert list").as_array().cloned())
     }
@@ -60,7 +34,7 @@ fn commands_reach_the_leader_from_every_host() {
     assert_eq!(installation.run("b", "cluster list --token mst_wrong").code, 5);
 
     // A host without the keys needs a token, and a removed host gets no answer.
-    installation.join("d", 4);
+    installation.join("d", 4, None);
     let refused = installation.run("d", "cluster list");
     assert!(refused.code == 2 && refused.err.contains("needs a token"), "{refused:?}");
     let token = fs::read_to_string(installation.fleet.m.data().join("admin.token")).unwrap();
@@ -110,6 +84,7 @@ fn every_original_host_is_replaced() {
     };
     let only_local = backup_to(&installation, "a", "--storage local");
     let also_offsite = backup_to(&installation, "a", "--storage local --storage vault");
+    let first_token = fs::read_to_string(installation.fleet.m.data().join("admin.token")).unwrap();
     let first_findings = installation.findings("a");
 
     // This storage is broken for every host, so no takeover may resolve its alert.
@@ -123,7 +98,7 @@ fn every_original_host_is_replaced() {
 
     for (old, (new, number)) in HOSTS.into_iter().zip([("d", 4), ("e", 5), ("f", 6)]) {
         installation.cut_power(old);
-        installation.join(new, number);
+        installation.join(new, number, None);
         let standby = if old == "c" { "d" } else { "c" };
         let replaced = until("the host is replaced", || {
             let output = installation.run(standby, &format!("host replace {old} {new} --yes"));
@@ -137,6 +112,11 @@ fn every_original_host_is_replaced() {
         if old == "a" {
             let warning = "No other storage has 1 backup of postgres";
             assert!(replaced.err.contains(warning), "{replaced:?}");
+            assert!(replaced.err.contains("admin.token of host a"), "{replaced:?}");
+            assert_eq!(
+                installation.run("c", &format!("cluster list --token {first_token}")).code,
+                5
+            );
             assert_eq!(installation.alert_about("c", "broken"), Some(alert.clone()));
             installation.must_run("c", "storage remove broken --yes");
             assert_eq!(installation.run("c", &format!("backup show {only_local}")).code, 3);
