@@ -15,6 +15,7 @@ use crate::{
     services::{
         clusters::topology::nodes_on,
         hosts::{forget_host::forget, placement, providers, ssh},
+        people::administrator_tokens,
         storages::local,
     },
 };
@@ -45,7 +46,7 @@ pub async fn remove_host(call: Call, id: String, request: dto::RemoveHost) -> Re
         }
         None => {}
     }
-    let storage_warning = storage_warning(app, &host).await?;
+    let leader_warnings = former_leader_warnings(app, &host).await?;
     let preview = call.preview(preview_removal(app, &host, destroyed.as_ref(), lost)).await?;
     let effect = async move {
         let app = &*call.app;
@@ -57,16 +58,24 @@ pub async fn remove_host(call: Call, id: String, request: dto::RemoveHost) -> Re
         }
         Ok(removed)
     };
-    Ok(Plan::new(preview, effect).warn(cost_warning).warn(storage_warning))
+    Ok(Plan::new(preview, effect).warn(cost_warning).warn(leader_warnings))
 }
 
-/// Says which backups are given up with the host, if it has the storage `local`.
-async fn storage_warning(app: &App, host: &Host) -> Result<Option<Message>> {
+/// Says what ends with a host that has led: its token, and the backups in the storage `local`.
+async fn former_leader_warnings(app: &App, host: &Host) -> Result<Vec<Message>> {
     let conn = &mut *app.store.read().await?;
-    if local::host(app, conn).await?.as_ref() != Some(&host.id) {
-        return Ok(None);
+    let name = &host.name;
+    let mut warnings = vec![];
+    if local::host(app, conn).await?.as_ref() == Some(&host.id) {
+        warnings.push(local::describe_loss(conn, name).await?.into());
     }
-    Ok(Some(local::describe_loss(conn, &host.name).await?.into()))
+    if administrator_tokens::of_host(conn, &host.id).await?.is_some() {
+        let warning = format!(
+            "the token in admin.token of host {name} ends with it; programs that use it need another"
+        );
+        warnings.push(warning.into());
+    }
+    Ok(warnings)
 }
 
 async fn preview_removal(
@@ -229,11 +238,11 @@ pub async fn replace_host(call: Call, id: String, request: dto::ReplaceHost) -> 
     };
     // The preview also announces the removal of a host that answers and is only drained here. The
     // client removes that host with a second request, once its nodes have moved.
-    let storage_warning = storage_warning(app, &old).await?;
+    let leader_warnings = former_leader_warnings(app, &old).await?;
     let preview = Preview::default()
         .also_all(nodes.iter().map(describe_node))
         .also(removal_sentence(&old))
-        .warn(storage_warning.clone());
+        .warn(leader_warnings.clone());
     Ok(Plan::new(preview, async move {
         app::require_confirmation(request.confirm.as_deref(), &old.name)?;
         if is_answering {
@@ -244,7 +253,7 @@ pub async fn replace_host(call: Call, id: String, request: dto::ReplaceHost) -> 
         let rebuilt = replacement(rebuild(&call, &nodes).await?);
         let machine = providers::machine_of(&call.app, &old.id).await?;
         let reply = Reply::data(dto::HostReplacement { removed: true, ssh_key_left, ..rebuilt })?;
-        Ok(reply.warn(machine.as_ref().map(cost_warning)).warn(storage_warning))
+        Ok(reply.warn(machine.as_ref().map(cost_warning)).warn(leader_warnings))
     }))
 }
 

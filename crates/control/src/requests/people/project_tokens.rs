@@ -9,6 +9,7 @@ use crate::{
             tokens::{self, NewToken},
         },
     },
+    services::people::administrator_tokens,
     services::people::credentials,
 };
 use mainstay_api_types as dto;
@@ -93,9 +94,9 @@ pub async fn revoke_token(call: Call, id: String) -> Result<()> {
     let row = all.iter().find(|token| token.id == id && can_see(&call, token));
     let row = row.ok_or_else(missing)?;
     call.on("token", row.id.as_str(), &row.name);
-    // The newest one is in the file `admin.token`, which the command line on the first host needs.
-    let newest = all.iter().rfind(|token| token.is_administrator && token.revoked_at.is_none());
-    if newest.is_some_and(|token| token.id == id) {
+    // The command line on the hosts needs that token.
+    let current = administrator_tokens::current(&mut *call.app.store.read().await?).await?;
+    if current.as_ref() == Some(&id) {
         return Err(Error::conflict(
             ErrorCode::LastAdmin,
             "this is the administrator's current token; delete the file admin.token, restart \

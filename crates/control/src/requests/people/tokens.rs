@@ -1,6 +1,9 @@
 //! API tokens: shown once, kept as a hash.
 
-use crate::{Actor, App, services::people::credentials};
+use crate::{
+    Actor, App,
+    services::people::{administrator_tokens, credentials},
+};
 use mainstay_model::{
     Error, ErrorCode, ErrorKind, Name, ProjectId, Result, Secret, TokenId, UserId,
     cluster_copy::CopyScope, role::Role,
@@ -70,7 +73,9 @@ pub async fn create_with_scope(
         made_by: new.made_by,
         copies,
     };
-    insert(app, &row).await?;
+    let mut tx = app.store.begin_write().await?;
+    store::tokens::insert(&mut tx, &row).await?;
+    store::commit(tx).await?;
     Ok((row, secret))
 }
 
@@ -79,18 +84,19 @@ pub(crate) fn generate_secret(prefix: &str) -> Secret {
     Secret::new(format!("{prefix}{}", Secret::generate(43, rand::random::<u8>).reveal()))
 }
 
-async fn insert(app: &App, row: &TokenRow) -> Result<()> {
-    let mut tx = app.store.begin_write().await?;
-    store::tokens::insert(&mut tx, row).await?;
-    store::commit(tx).await
-}
-
 /// Creates the administrator's token and returns it, or returns `None` if `existing`, the content
 /// of its file, is a valid one. The file may have been lost, or belong to another installation.
 pub async fn ensure_administrator(app: &App, existing: Option<&str>) -> Result<Option<Secret>> {
     if let Some(token) = existing
-        && authenticate(app, token, None).await.is_ok_and(|a| a.administrator)
+        && let Ok(Actor { administrator: true, token: Some(id), .. }) =
+            authenticate(app, token, None).await
     {
+        let recorded = administrator_tokens::current(&mut *app.store.read().await?).await?;
+        if recorded.as_ref() != Some(&id) {
+            let mut tx = app.store.begin_write().await?;
+            administrator_tokens::set_current(&mut tx, &id).await?;
+            store::commit(tx).await?;
+        }
         return Ok(None);
     }
     let secret = generate_secret(PREFIX);
@@ -108,7 +114,10 @@ pub async fn ensure_administrator(app: &App, existing: Option<&str>) -> Result<O
         made_by: None,
         copies: None,
     };
-    insert(app, &row).await?;
+    let mut tx = app.store.begin_write().await?;
+    store::tokens::insert(&mut tx, &row).await?;
+    administrator_tokens::set_current(&mut tx, &row.id).await?;
+    store::commit(tx).await?;
     Ok(Some(secret))
 }
 

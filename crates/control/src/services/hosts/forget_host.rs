@@ -2,7 +2,7 @@
 
 use crate::{
     App,
-    services::{hosts::tunnels, nodes::leaders, storages::local},
+    services::{hosts::tunnels, nodes::leaders, people::administrator_tokens, storages::local},
 };
 use mainstay_model::{Error, ErrorCode, Result, fleet::Host, node::Node};
 use mainstay_store as store;
@@ -74,6 +74,7 @@ pub(crate) async fn forget(
     if has_storages {
         local::move_here(app, &mut tx, &host.name).await?;
     }
+    administrator_tokens::revoke(&mut tx, &host.id, app.now()).await?;
     store::hosts::delete(&mut tx, &host.id).await?;
     store::commit(tx).await?;
     if has_storages {
