@@ -66,12 +66,20 @@ pub async fn all(app: &App) -> Result<()> {
     if stored.is_rebuilding {
         return Ok(());
     }
-    let answering =
-        all_hosts.iter().filter(|host| !app.agent.is_unreachable(host.id_unless_first().as_ref()));
+    let answering = all_hosts.iter().filter(|host| is_answering(app, host));
     join_all(answering.map(|host| send_coordination(app, host, &all_hosts, &stored)))
         .await
         .into_iter()
         .collect()
+}
+
+/// Whether a host is known to answer. A new leader has not heard of the lost one yet, and a call to
+/// that would hold up the record of the failovers from its nodes.
+fn is_answering(app: &App, host: &Host) -> bool {
+    let Some(id) = host.id_unless_first() else { return true };
+    let was_heard = app.agent.joined_host(&id).is_some_and(|it| it.last_seen.answered_at.is_some());
+    (was_heard || app.failover.etcd.lock().contains_key(&id))
+        && !app.agent.is_unreachable(Some(&id))
 }
 
 /// The addresses of the user's own etcd; empty if there is none.

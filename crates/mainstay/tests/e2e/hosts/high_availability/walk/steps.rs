@@ -87,6 +87,14 @@ impl Walk {
         until("the host is known to be lost", || {
             self.ask(&format!("host show {host}"))["status"] == "unreachable"
         });
+        // The message about the host is written now, and says whether replicas have taken over.
+        for name in CLUSTERS {
+            let cluster = self.ask(&format!("cluster show {name}"));
+            let mut nodes = cluster["nodes"].as_array().unwrap().iter();
+            if nodes.any(|node| node["role"] == "primary" && node["host"] == host) {
+                self.find(format!("the primary of {name} is still said to be on host {host}"));
+            }
+        }
     }
 
     fn bring_back(&mut self, host: &str) {
