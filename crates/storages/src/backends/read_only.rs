@@ -7,10 +7,14 @@
 
 use super::{ManualAccess, Object, Objects, SideFiles};
 use bytes::Bytes;
-use mainstay_model::{Error, ErrorCode, ErrorKind, OptionalExtension, Result};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use parking_lot::Mutex;
 use rustic_core::{FileType, Id};
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 /// The most times that the snapshots are listed, if one of them is deleted before it was read.
 const MAX_LISTINGS: usize = 10;
@@ -36,6 +40,33 @@ pub(crate) fn read_only_error() -> Error {
     Error::new(ErrorKind::Forbidden, ErrorCode::StorageReadOnly, "a rehearsal writes to no storage")
 }
 
+/// Reads the listed files. S3 reports a deleted file as damage, so a file counts as unreadable only
+/// if the next listing still has it.
+fn read_snapshots(
+    mut list: impl FnMut() -> Result<Vec<Object>>,
+    read: impl Fn(&Id) -> Result<Bytes>,
+) -> Result<Snapshots> {
+    let mut snapshots = Snapshots::new();
+    let mut failed = HashSet::new();
+    for _ in 0..MAX_LISTINGS {
+        let listed = list()?;
+        for object in &listed {
+            if snapshots.contains_key(&object.id) {
+                continue;
+            }
+            match read(&object.id) {
+                Ok(bytes) => _ = snapshots.insert(object.id, (*object, bytes)),
+                Err(e) if e.is_transient() || !failed.insert(object.id) => return Err(e),
+                Err(_) => {}
+            }
+        }
+        if listed.iter().all(|object| snapshots.contains_key(&object.id)) {
+            break;
+        }
+    }
+    Ok(snapshots)
+}
+
 impl ReadOnlyObjects {
     /// Returns the snapshot files as they were at the first call.
     fn snapshots(&self) -> Result<Arc<Snapshots>> {
@@ -43,21 +74,10 @@ impl ReadOnlyObjects {
         if let Some(cached) = self.cache.0.lock().get(&location) {
             return Ok(cached.clone());
         }
-        let mut snapshots = Snapshots::new();
-        for _ in 0..MAX_LISTINGS {
-            let listed = self.inner.list(FileType::Snapshot)?;
-            for object in &listed {
-                if !snapshots.contains_key(&object.id)
-                    && let Some(bytes) =
-                        self.inner.read(FileType::Snapshot, &object.id).optional()?
-                {
-                    snapshots.insert(object.id, (*object, bytes));
-                }
-            }
-            if listed.iter().all(|object| snapshots.contains_key(&object.id)) {
-                break;
-            }
-        }
+        let snapshots = read_snapshots(
+            || self.inner.list(FileType::Snapshot),
+            |id| self.inner.read(FileType::Snapshot, id),
+        )?;
         Ok(self.cache.0.lock().entry(location).or_insert(Arc::new(snapshots)).clone())
     }
 }
@@ -135,5 +155,26 @@ impl Objects for ReadOnlyObjects {
     }
     fn destroy(&self) -> Result<()> {
         Err(read_only_error())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::SystemTime;
+
+    #[test]
+    fn a_file_that_is_replaced_meanwhile_is_no_damage() {
+        let [old, new] = [1, 2].map(|byte| Id::new([byte; 32]));
+        let read = |id: &Id| match *id == old {
+            true => Err(Error::integrity("the object is missing")),
+            false => Ok(Bytes::new()),
+        };
+        for (listings, expected) in [([old, new], Some(vec![new])), ([old, old], None)] {
+            let object = |id| vec![Object { id, size: 0, modified: SystemTime::UNIX_EPOCH }];
+            let mut listings = listings.map(object).into_iter();
+            let found = read_snapshots(|| Ok(listings.next().unwrap()), read);
+            assert_eq!(found.ok().map(|found| Vec::from_iter(found.into_keys())), expected);
+        }
     }
 }

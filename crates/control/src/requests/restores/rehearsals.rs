@@ -319,7 +319,10 @@ pub async fn record(app: &App, mut report: Rehearsal) -> Result<()> {
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let condition = report.failure().map(|why| {
         let show = ActionKind::ShowRehearsal.target(&report.id);
-        let sentence = format!("the rehearsal of the disaster recovery failed: {why}. See {show}");
+        let sentence = format!(
+            "the rehearsal of the disaster recovery failed: {why}. See {show}. This alert ends when \
+             `mainstay rehearsal run` passes"
+        );
         let sentence = Message::quoting(sentence, &report.error_actions).with_action(show);
         AlertCondition::for_object(
             &project,
