@@ -6,8 +6,12 @@ use crate::exit::{Failure, Outcome};
 use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
 use mainstay_model::{Error, Time, text};
+use parking_lot::Mutex;
 use serde::Serialize;
-use std::io::{ErrorKind, Write};
+use std::{
+    collections::BTreeSet,
+    io::{ErrorKind, Write},
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum Format {
@@ -99,8 +103,10 @@ pub fn note(text: impl AsRef<str>) {
     let _ = writeln!(std::io::stderr().lock(), "{}", clean(&in_local_time(&text)));
 }
 
+/// Prints each warning once, as a request repeats those of its plan.
 pub(crate) fn note_warnings(warnings: &[String]) {
-    for warning in warnings {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    for warning in warnings.iter().filter(|warning| PRINTED.lock().insert((*warning).clone())) {
         note(format!("warning: {warning}"));
     }
 }

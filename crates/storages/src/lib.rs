@@ -221,8 +221,9 @@ impl OpenStorages {
         }
         let retire = ActionKind::RetireStorage.target(&spec.name);
         let message = format!(
-            "storage {} is on host {host}, which is not the first host now; use a storage that all hosts reach, and give this one up with \
-             {retire}",
+            "storage {} is on host {host}, which does not lead now; give this storage up with \
+             {retire}. To prevent this after the next takeover, give its clusters only storages \
+             that all hosts reach, with `mainstay cluster storages CLUSTER STORAGE`",
             spec.name
         );
         Err(Error::unavailable(ErrorCode::StorageElsewhere, message).with_action(retire))

@@ -11,6 +11,7 @@ use std::{
 const TIMEOUT: Duration = Duration::from_secs(420);
 /// A command is run once it was advised for this long, and again after as long.
 const PATIENCE: Duration = Duration::from_secs(25);
+const USAGE_ERROR: i32 = 2;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// These are about the machine that all hosts of the test share.
 const IGNORED_ALERTS: [&str; 3] = ["cpu_high", "memory_high", "limits_missing"];
@@ -27,17 +28,24 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 
 pub(super) fn quoted_commands(text: &str) -> Vec<String> {
     let quoted = text.split('`').skip(1).step_by(2);
-    quoted.filter(|words| words.starts_with("mainstay ")).map(String::from).collect()
+    let commands = quoted.filter(|words| words.starts_with("mainstay "));
+    let complete = commands.flat_map(|command| {
+        CLUSTERS.map(|cluster| command.replace("CLUSTER", cluster).replace("STORAGE", "vault"))
+    });
+    let mut complete = Vec::from_iter(complete);
+    complete.dedup();
+    complete
 }
 
-/// Takes the first remedy if that loses nothing, and otherwise the quoted commands. Only a remedy is
-/// confirmed, as it says what it loses.
+/// Takes the first remedy if that loses nothing, and otherwise the quoted commands. The operator
+/// knows that no host is gone for good.
 fn problem(subject: &str, described: &Value, remedies: &Value) -> Problem {
     let remedy = &remedies[0];
-    let commands = match remedy["command"].as_str().filter(|_| remedy["loss"] == "none") {
-        Some(command) => vec![format!("{command} --yes")],
+    let mut commands = match remedy["command"].as_str().filter(|_| remedy["loss"] == "none") {
+        Some(command) => vec![command.into()],
         None => quoted_commands(described["sentence"].as_str().unwrap_or_default()),
     };
+    commands.retain(|command| !command.ends_with("--gone"));
     let sentence = format!("{subject}: {} {}", described["sentence"], remedy["title"]);
     Problem { sentence, commands }
 }
@@ -68,12 +76,16 @@ impl Walk {
         problems
     }
 
-    /// Runs a command as Mainstay has printed it.
+    /// Runs a command as Mainstay has printed it, and confirms it if asked to.
     pub(super) fn follow(&self, command: &str) -> bool {
         let line =
             command.trim_start_matches("mainstay ").replace("FILE", &self.installation.kit());
         self.writers.note_fault(&line);
-        let output = self.installation.run(self.installation.leader(), &line);
+        let leader = self.installation.leader();
+        let mut output = self.installation.run(leader, &line);
+        if output.code == USAGE_ERROR {
+            output = self.installation.run(leader, &format!("{line} --yes"));
+        }
         self.log_result(&line, &output);
         output.code == 0
     }
