@@ -134,17 +134,22 @@ impl Installation {
         });
     }
 
-    /// Only a host that leads, or did so when it lost power, has a `server.json`.
-    fn leader(&self) -> &'static str {
+    /// Lists the running hosts that have a `server.json`, which only a leader writes.
+    fn serving(&self) -> Vec<&'static str> {
         let Fleet { m, b, c, .. } = &self.fleet;
         let others = [b, c].into_iter().chain(&self.added).map(|it| (it.name, it.data.clone()));
-        let mut hosts = Vec::from_iter([("a", m.data())].into_iter().chain(others));
-        hosts.retain(|(host, _)| !self.off.iter().any(|off| off == host));
+        let hosts = [("a", m.data())].into_iter().chain(others);
+        let running = hosts.filter(|(host, _)| !self.off.iter().any(|off| off == host));
+        running
+            .filter(|(_, data)| data.join("server.json").exists())
+            .map(|(host, _)| host)
+            .collect()
+    }
+
+    fn leader(&self) -> &'static str {
         until("a host leads", || {
-            let mut serving = hosts.iter().filter(|(_, data)| data.join("server.json").exists());
-            let leader =
-                serving.find(|(host, _)| self.json(host, "control-plane ha show").is_object());
-            leader.map(|(host, _)| *host)
+            let mut serving = self.serving().into_iter();
+            serving.find(|host| self.json(host, "control-plane ha show").is_object())
         })
     }
 
@@ -304,7 +309,10 @@ fn each_host_is_lost_in_turn_and_then_all_lose_power() {
         during_outage = Timestamp::now() + Duration::from_secs(3);
         // The leader's database may have been on that host, so it has to write.
         until("the API takes a change", || {
-            installation.run(installation.leader(), "host set b --region eu").code == 0
+            let mut serving = installation.serving().into_iter();
+            serving.any(|leader| {
+                installation.run(leader, &format!("project create after-{host}")).code == 0
+            })
         });
         let pause = lost_at.elapsed();
         let age = installation.wait_for_restore_point(Timestamp::now());
