@@ -9,8 +9,7 @@ use crate::{
             tokens::{self, NewToken},
         },
     },
-    services::people::administrator_tokens,
-    services::people::credentials,
+    services::people::{administrator_tokens, credentials},
 };
 use mainstay_api_types as dto;
 use mainstay_model::{
