@@ -73,7 +73,7 @@ pub async fn all(app: &App) -> Result<()> {
         .collect()
 }
 
-/// Whether a host is known to answer. A new leader has not heard of the lost one yet, and a call to
+/// Whether a host is known to answer. A new leader has not checked the lost one yet, and a call to
 /// that would hold up the record of the failovers from its nodes.
 fn is_answering(app: &App, host: &Host) -> bool {
     let Some(id) = host.id_unless_first() else { return true };

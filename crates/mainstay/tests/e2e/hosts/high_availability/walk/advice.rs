@@ -10,7 +10,7 @@ use std::{
 
 const TIMEOUT: Duration = Duration::from_secs(420);
 /// A command is run once it was advised for this long, and again after as long.
-const PATIENCE: Duration = Duration::from_secs(25);
+const ADVICE_DELAY: Duration = Duration::from_secs(25);
 const USAGE_ERROR: i32 = 2;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// These are about the machine that all hosts of the test share.
@@ -38,7 +38,7 @@ pub(super) fn quoted_commands(text: &str) -> Vec<String> {
 }
 
 /// Takes the first remedy if that loses nothing, and otherwise the quoted commands. The operator
-/// knows that no host is gone for good.
+/// knows that no host is permanently lost.
 fn problem(subject: &str, described: &Value, remedies: &Value) -> Problem {
     let remedy = &remedies[0];
     let mut commands = match remedy["command"].as_str().filter(|_| remedy["loss"] == "none") {
@@ -104,7 +104,7 @@ impl Walk {
                 }
                 for command in commands {
                     let since = advised_since.entry(command.clone()).or_insert_with(Instant::now);
-                    if since.elapsed() > PATIENCE {
+                    if since.elapsed() > ADVICE_DELAY {
                         self.follow(command);
                         *since = Instant::now();
                     }
