@@ -84,6 +84,10 @@ pub struct LeaderRecord {
     /// Whether every acknowledged write is on at least one of the replicas in `candidates`.
     #[serde(rename = "confirmed")]
     pub candidate_has_all_writes: bool,
+    /// Where the primary and its candidates run. An election needs that, and the control plane may
+    /// be lost before it has told every host.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub members: BTreeMap<NodeId, MemberNode>,
     /// The cluster's replication mode: asynchronous, synchronous or strict.
     pub replication: ReplicationMode,
     /// Automatic failover is paused: the control plane decides the roles, and no agent takes over.
@@ -145,6 +149,7 @@ impl LeaderRecord {
             last_primary,
             candidates,
             candidate_has_all_writes: false,
+            members: BTreeMap::new(),
             replication,
             paused: false,
             position: None,
@@ -210,6 +215,21 @@ pub struct ClusterMembers {
     /// with Mainstay's own database, whose nodes the control plane cannot start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub starts_alone: bool,
+}
+
+impl ClusterMembers {
+    /// Returns a cluster without nodes, in the default mode.
+    pub fn new(cluster: ClusterId) -> ClusterMembers {
+        ClusterMembers {
+            cluster,
+            nodes: BTreeMap::new(),
+            replication: ReplicationMode::default(),
+            leaving: BTreeSet::new(),
+            fenced: BTreeMap::new(),
+            unverified: BTreeSet::new(),
+            starts_alone: false,
+        }
+    }
 }
 
 /// A node of a cluster, as the agents need to know it for failover.

@@ -62,7 +62,7 @@ fn route_by_leader_key(
 
 /// Returns the fields of a leader key that decide the routes.
 fn routing_fields(key: &LeaderRecord) -> impl PartialEq + '_ {
-    (key.epoch, key.phase, &key.node, key.paused, &key.candidates)
+    (key.epoch, key.phase, &key.node, key.paused, &key.candidates, &key.members)
 }
 
 impl Agent {
@@ -78,13 +78,24 @@ impl Agent {
             failover_node.wake.notify_one();
         }
         let _lock = self.failover.cluster_lock.lock().await;
-        let Some(mut leadership) = self.failover.leadership(cluster) else { return Ok(()) };
+        let is_local = |node: &NodeId| self.registry.get(node).is_ok();
+        let mut leadership = match self.failover.leadership(cluster) {
+            Some(leadership) => leadership,
+            None if value.record.members.keys().any(is_local) => {
+                ClusterLeadership::new(ClusterMembers::new(cluster.clone()))
+            }
+            None => return Ok(()),
+        };
         if leadership.seen.as_ref().is_some_and(|previous| previous.revision >= value.revision) {
             return Ok(());
         }
         let have_roles_changed = leadership.seen.as_ref().is_none_or(|previous| {
             routing_fields(&previous.record) != routing_fields(&value.record)
         });
+        // The primary's host has written the key's members, and may have newer ones by now.
+        if !is_local(&value.record.last_primary) {
+            leadership.learn_members(&value.record);
+        }
         leadership.seen = Some(value.clone());
         if have_roles_changed {
             self.save_leadership(leadership).await?;

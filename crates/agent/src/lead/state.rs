@@ -12,7 +12,9 @@ use mainstay_coordination::{DurableState, Etcd, FailoverMachine};
 use mainstay_drivers::{endpoint::GatewayControl, synchronous::ReplicaLink};
 use mainstay_model::{
     ClusterId, HostId, NodeId, Result,
-    leader::{ClusterMembers, CoordinationConfig, EtcdLogin, LeaseGate, VersionedRecord},
+    leader::{
+        ClusterMembers, CoordinationConfig, EtcdLogin, LeaderRecord, LeaseGate, VersionedRecord,
+    },
     node::Crash,
     route::ClusterRoute,
 };
@@ -43,6 +45,21 @@ pub(crate) struct ClusterLeadership {
     pub seen: Option<VersionedRecord>,
     /// The route as the control plane sent it.
     pub route: Option<ClusterRoute>,
+}
+
+impl ClusterLeadership {
+    pub fn new(members: ClusterMembers) -> ClusterLeadership {
+        ClusterLeadership { members, seen: None, route: None }
+    }
+
+    /// Adds the nodes that the key names. Only a change of them counts, as the control plane may
+    /// have sent newer members since.
+    pub fn learn_members(&mut self, key: &LeaderRecord) {
+        if self.seen.as_ref().is_none_or(|seen| seen.record.members != key.members) {
+            self.members.nodes.extend(key.members.clone());
+            self.members.fenced.retain(|node, _| !key.members.contains_key(node));
+        }
+    }
 }
 
 /// The part of a state machine's decisions that has taken effect.

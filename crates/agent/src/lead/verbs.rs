@@ -128,7 +128,7 @@ impl Agent {
     /// until that node applies the replication mode.
     pub(crate) async fn set_members(&self, verb: SetMembers, _: &CallContext) -> Result<Done> {
         let guard = self.failover.cluster_lock.lock().await;
-        let mut leadership = ClusterLeadership { members: verb.members, seen: None, route: None };
+        let mut leadership = ClusterLeadership::new(verb.members);
         if let Some(before) = self.failover.leadership(&leadership.members.cluster) {
             // A control plane with an old copy of its database may not know the nodes that the key
             // names.

@@ -273,6 +273,8 @@ impl FailoverMachine {
         } else if self.observation.engine == Engine::Primary {
             self.update_candidates(&mut next, members, now, actions);
         }
+        next.members = members.nodes.clone();
+        next.members.retain(|node, _| *node == self.me || next.candidates.contains(node));
         // A change of the key is written at once, and an unconfirmed renewal is sent again soon.
         let is_confirmed = self.primary.is_confirmed();
         let pause = if is_confirmed && next == key {

@@ -245,13 +245,8 @@ mod tests {
 
     fn members(unverified: &[NodeId]) -> ClusterMembers {
         ClusterMembers {
-            cluster: ClusterId::new(),
-            nodes: BTreeMap::new(),
-            replication: ReplicationMode::Sync,
-            leaving: [].into(),
-            fenced: BTreeMap::new(),
             unverified: unverified.iter().cloned().collect(),
-            starts_alone: false,
+            ..ClusterMembers::new(ClusterId::new())
         }
     }
 

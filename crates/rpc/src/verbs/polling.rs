@@ -58,8 +58,8 @@ impl<T> Polled<T> {
 }
 
 impl Polled<VersionedRecord> {
-    /// Wraps the clusters' leader records with a digest that ignores their revision and WAL
-    /// position.
+    /// Wraps the clusters' leader records with a digest that ignores their revision, members and
+    /// WAL position.
     pub fn from_leaders(clusters: BTreeMap<ClusterId, VersionedRecord>) -> Self {
         let mut hasher = DefaultHasher::new();
         for (cluster, value) in &clusters {
@@ -70,6 +70,7 @@ impl Polled<VersionedRecord> {
                 last_primary,
                 candidates,
                 candidate_has_all_writes,
+                members: _,
                 replication,
                 paused,
                 position: _,

@@ -7,7 +7,13 @@ use crate::support::{
     lease, unpacked_dir,
 };
 use mainstay_testkit::{saw, until};
-use std::{fs::Permissions, os::unix::fs::PermissionsExt, process::Command, thread::sleep};
+use serde_json::Value;
+use std::{
+    fs::{self, Permissions},
+    os::unix::fs::PermissionsExt,
+    process::Command,
+    thread::sleep,
+};
 
 #[test]
 fn a_replica_that_is_cut_off_is_not_preferred_to_one_that_has_every_write() {
@@ -66,6 +72,34 @@ fn no_takeover_is_promised_while_etcd_cannot_lose_another_host() {
 }
 
 #[test]
+fn replicas_take_over_although_the_control_plane_has_not_told_them_of_each_other() {
+    let Some(mut fleet) = start_fleet(&["postgres"], None) else { return };
+    let mut d = fleet.add("d", 4);
+    let Fleet { m, b, c, .. } = &mut fleet;
+    m.cli(&["node", "remove", "postgres", "postgres-3", "--yes"]);
+    m.cli(&["node", "add", "postgres", "--host", "d"]);
+    wait_for_candidates(m, "postgres", 2);
+    let cluster = m.cli(&["cluster", "show", "postgres"]);
+    let added = cluster["nodes"][2]["id"].as_str().unwrap();
+    let file = format!("agent/lead/{}.json", cluster["id"].as_str().unwrap());
+    let through_c = Credentials { host: "10.77.0.3".into(), ..m.credentials("postgres") };
+
+    // The hosts of both replicas return to what they knew before the node was added.
+    m.kill();
+    c.kill_agent();
+    d.kill_agent();
+    let mut known: Value = serde_json::from_slice(&fs::read(c.data.join(&file)).unwrap()).unwrap();
+    known["members"]["nodes"].as_object_mut().unwrap().remove(added).unwrap();
+    known["seen"] = Value::Null;
+    fs::write(c.data.join(&file), known.to_string()).unwrap();
+    fs::remove_file(d.data.join(&file)).unwrap();
+    b.cut_power();
+    c.spawn(&["agent", "run"], &[]);
+    d.spawn(&["agent", "run"], &[]);
+    until("a replica takes writes", || through_c.psql("create table t()").code == 0);
+}
+
+#[test]
 fn a_replica_that_has_stopped_applying_does_not_take_over() {
     let Some(mut fleet) = start_fleet(&["mariadb"], None) else { return };
     let Fleet { m, b, c, .. } = &mut fleet;
@@ -100,7 +134,7 @@ fn a_replica_that_has_stopped_applying_does_not_take_over() {
         .join(m.nodes(shop)[1]["id"].as_str().unwrap())
         .join("data")
         .join(&login.database);
-    std::fs::set_permissions(directory, Permissions::from_mode(0o500)).unwrap();
+    fs::set_permissions(directory, Permissions::from_mode(0o500)).unwrap();
     assert_eq!(sql("create table w(n int primary key); insert into w values (7)").code, 0);
     until("its error is shown", || {
         saw(m.nodes(shop))[1].to_string().contains("stopped applying changes")
