@@ -450,8 +450,13 @@ impl ClusterSetup {
 
     /// What was lost by the failover that has fenced this node, if one has.
     pub fn loss_of_fenced(&self, node: &Node) -> Option<&WriteLoss> {
-        let record = self.failover_loss.as_ref().filter(|_| node.is_fenced())?;
-        record.fenced.contains(&node.id).then_some(&record.loss)
+        self.loss_of_replaced(&node.id).filter(|_| node.is_fenced())
+    }
+
+    /// What was lost by the last failover, if it has replaced this node. The node may be rebuilt.
+    pub fn loss_of_replaced(&self, node: &NodeId) -> Option<&WriteLoss> {
+        let record = self.failover_loss.as_ref()?;
+        record.fenced.contains(node).then_some(&record.loss)
     }
 
     /// The node's size plan. `None` if the node shares the machine.

@@ -87,7 +87,7 @@ pub fn cost(host: &Host, topology: &Topology, open: &[&Alert], is_blocked: bool)
     let replaced = topology.nodes.iter().filter(is_lost).find(was_replaced);
     let others = topology.primary_first().filter(|node| !is_lost(node));
     let has_lost_primary = topology.primaries().any(|node| is_lost(&node));
-    Some(match replaced.map(|node| cluster.setup.loss_of_fenced(node)) {
+    Some(match replaced.map(|node| cluster.setup.loss_of_replaced(&node.id)) {
         _ if has_lost_primary && !cluster.is_multi_primary() => Cost::NoPrimary,
         Some(Some(WriteLoss::Nothing)) if !is_blocked => Cost::FailedOver,
         Some(Some(loss)) if *loss != WriteLoss::Nothing => Cost::LostWrites(loss.clause()),
