@@ -228,11 +228,14 @@ pub(crate) fn start(app: Arc<App>, config: Config, shutdown: CancellationToken) 
     })
 }
 
-/// Records a rehearsal that was running when Mainstay stopped as failed, and deletes its data.
+/// Repeats a rehearsal that was running when Mainstay stopped, or records it as failed. It also
+/// deletes its data.
 async fn record_interrupted(app: &App, config: &Config) -> Result<()> {
     let Some(started_at) = rehearsals::list(app).await?.started_at else { return Ok(()) };
-    let error = Some("Mainstay stopped during the rehearsal, so nothing is proven; repeat it with `mainstay rehearsal run`".into());
-    rehearsals::record(app, Rehearsal { error, ..blank_report(started_at) }).await?;
+    if !rehearsals::repeat_interrupted(app).await? {
+        let error = Some("Mainstay stopped twice during the rehearsal, so nothing is proven; repeat it with `mainstay rehearsal run`".into());
+        rehearsals::record(app, Rehearsal { error, ..blank_report(started_at) }).await?;
+    }
     let Some(scratch) = scratch_dir::find(&config.data_dir, SCRATCH) else { return Ok(()) };
     let _lock = data_dir::Lock::take(&scratch)?;
     clean_up(&scratch.join("data")).await?;

@@ -35,6 +35,8 @@ use mainstay_store::{self as store, Paging};
 const STORE_KEY: &str = "rehearsals";
 /// With the ID of a rehearsal, the key of its appendix.
 const APPENDIX_PREFIX: &str = "rehearsal_appendix/";
+/// Has the `requested_at` of the last rehearsal that was repeated after an interruption.
+const REPEATED_KEY: &str = "rehearsal_repeated";
 const REPORTS_KEPT: usize = 24;
 const MAX_DAYS: u32 = 366;
 
@@ -204,6 +206,19 @@ pub async fn begin_if_due(app: &App) -> Result<bool> {
     })
     .await
     .map(|_| true)
+}
+
+/// Lets an interrupted rehearsal begin again, and returns whether it does. It does so only once, as
+/// it may be what has stopped Mainstay.
+pub async fn repeat_interrupted(app: &App) -> Result<bool> {
+    let mut tx = app.store.begin_write().await?;
+    let rehearsals = Rehearsals { started_at: None, ..read(&mut tx).await? };
+    if store::kv::get_json(&mut tx, REPEATED_KEY).await? == rehearsals.requested_at {
+        return Ok(false);
+    }
+    store::kv::put_json(&mut tx, REPEATED_KEY, &rehearsals.requested_at).await?;
+    store::kv::put_json(&mut tx, STORE_KEY, &rehearsals).await?;
+    store::commit(tx).await.map(|()| true)
 }
 
 /// Returns the first time of the schedule after `now`. Rehearsals keep their time of day, and

@@ -3,6 +3,7 @@
 use super::{add_offsite, recover, row, wait_for_wal};
 use crate::support::{Mainstay, minio::Minio, sql_load};
 use mainstay_testkit::{saw, until};
+use serde_json::Value;
 
 #[test]
 fn it_changes_no_object_and_fails_without_a_pack() {
@@ -84,4 +85,31 @@ fn it_changes_no_object_and_fails_without_a_pack() {
     m.up();
     assert_eq!(m.try_cli(&["rehearsal", "run"]).code, 1);
     assert!(m.cli(&["alert", "list"]).to_string().contains("rehearsal_failed"));
+}
+
+#[test]
+fn an_interrupted_rehearsal_is_repeated_once() {
+    let Some(minio) = Minio::start() else { return };
+    let mut m = Mainstay::start();
+    add_offsite(&m, Some(&minio));
+    m.cli(&["cluster", "create", "shop", "--engine", "postgres"]);
+    m.cli(&["backup", "create", "shop"]);
+    m.cli(&["backup", "control-plane", "--now"]);
+    for (interruptions, passes) in [(1, true), (2, false)] {
+        m.cli(&["rehearsal", "run", "--no-wait"]);
+        let mut started_at = Value::Null;
+        for _ in 0..interruptions {
+            started_at = until("the rehearsal begins", || {
+                let now = m.cli(&["rehearsal", "list"])["started_at"].clone();
+                (now.is_string() && now != started_at).then_some(now)
+            });
+            m.kill();
+            m.up();
+        }
+        let ended = until("the rehearsal ends", || {
+            Some(m.cli(&["rehearsal", "list"])).filter(|list| list["requested_at"].is_null())
+        });
+        assert_eq!(ended["items"][0]["passed"], passes, "{ended}");
+        assert_eq!(ended["items"].as_array().unwrap().len(), interruptions, "{ended}");
+    }
 }
