@@ -151,6 +151,17 @@ impl AwaitingUpdates {
         self.outdated_extensions.iter().map(of_extension).chain(of_build).collect()
     }
 
+    /// Says when the version stops getting fixes, if that is soon or in the past.
+    pub fn describe_end_of_life(&self, version: &str, now: Time) -> Option<String> {
+        let at = self.end_of_life.filter(|at| *at <= now.plus_days(END_OF_LIFE_NOTICE_DAYS))?;
+        let ends = if at <= now { "reached" } else { "reaches" };
+        Some(format!(
+            "version {} {ends} the end of its life on {}, after which it gets no security fixes",
+            plain_version(version),
+            format_day(at)
+        ))
+    }
+
     /// Describes each pending update, with the command that applies it.
     pub fn describe(&self, cluster: &Cluster, now: Time) -> Vec<PendingUpdate> {
         let name = &cluster.name;
@@ -191,21 +202,10 @@ impl AwaitingUpdates {
         let settings = self
             .settings_wait
             .then(|| update("changed settings need a restart".into(), window.is_some(), restart()));
-        let end_of_life =
-            self.end_of_life.filter(|at| *at <= now.plus_days(END_OF_LIFE_NOTICE_DAYS)).map(|at| {
-                let ends = if at <= now { "reached" } else { "reaches" };
-                let state = format!(
-                    "version {} {ends} the end of its life on {}",
-                    plain_version(version),
-                    format_day(at)
-                );
-                let leave = upgrade().with_args("--to VERSION");
-                let sentence = format!(
-                    "{state}, after which it gets no security fixes; to leave it: {}",
-                    leave.command
-                );
-                Message::new(sentence, [leave])
-            });
+        let end_of_life = self.describe_end_of_life(version, now).map(|state| {
+            let leave = upgrade().with_args("--to VERSION");
+            Message::new(format!("{state}; to leave it: {}", leave.command), [leave])
+        });
         let all = [
             (PendingUpdateKind::NewBuild, new_build),
             (PendingUpdateKind::ReplacedPackage, replaced),

@@ -58,6 +58,7 @@ const PLACES: Partial<Record<string, Place>> = {
   no_maintenance_window: MAINTENANCE,
   no_host_failover: NODES,
   no_high_availability: HOSTS,
+  control_plane_end_of_life: HOSTS,
   replication_not_synchronous: NODES,
   limits_not_enforced: HOSTS,
   gateway_outdated: HOSTS,

@@ -116,7 +116,7 @@ async fn with_facts<T>(
     };
     if by.administrator {
         facts.hosts = installation::gather_hosts(app, &description).await?;
-        facts.installation = Some(installation::gather(app).await?);
+        facts.installation = Some(installation::gather(app, &description).await?);
     }
     Ok(judge(&facts))
 }

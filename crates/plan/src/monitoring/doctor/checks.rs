@@ -231,6 +231,12 @@ pub const CHECKS: &[Check] = &[
         test: Test::Installation(installation::no_high_availability),
     },
     Check {
+        code: "control_plane_end_of_life",
+        title: "Mainstay's own PostgreSQL is at the end of its life",
+        remedy: "Install a newer major version on the hosts. Then turn high availability off, and on again.",
+        test: Test::Installation(installation::control_plane_end_of_life),
+    },
+    Check {
         code: "replication_not_synchronous",
         title: "A failover would lose the last writes",
         remedy: "Choose the mode sync, in which each write waits for a replica. To keep async, choose that mode.",

@@ -176,6 +176,8 @@ pub struct InstallationFacts {
     pub build_not_stored: Option<(String, String)>,
     /// Whether there are enough hosts for a highly available control plane, and it has no standby.
     pub lacks_high_availability: bool,
+    /// When the PostgreSQL of Mainstay's own database stops getting fixes, if that is near.
+    pub database_end_of_life: Option<String>,
     /// The sentences of the alerts about stalled background tasks.
     pub stalled_tasks: Vec<String>,
 }

@@ -123,6 +123,11 @@ pub fn no_high_availability(facts: &InstallationFacts) -> Option<Gap> {
     })
 }
 
+pub fn control_plane_end_of_life(facts: &InstallationFacts) -> Option<Gap> {
+    let detail = facts.database_end_of_life.clone()?;
+    Some(Gap::new(detail).advise(ActionKind::TurnHighAvailabilityOff.action()))
+}
+
 pub fn no_heartbeat(facts: &InstallationFacts) -> Option<Gap> {
     (!facts.has_heartbeat).then(|| {
         Gap::new("no enabled channel gets heartbeats")

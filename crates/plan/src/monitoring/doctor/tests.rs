@@ -577,9 +577,13 @@ fn hosts() {
 
 #[test]
 fn the_installation() {
-    let cases: [Case<InstallationFacts>; 15] = [
+    let cases: [Case<InstallationFacts>; 16] = [
         (|_| {}, ""),
         (|f| f.lacks_high_availability = true, "no_high_availability: control-plane ha on"),
+        (
+            |f| f.database_end_of_life = Some("it has ended".into()),
+            "control_plane_end_of_life: control-plane ha off",
+        ),
         (|f| f.stalled_tasks = vec!["it hangs".into()], "task_stalled: alert list"),
         (
             |f| f.has_heartbeat = false,

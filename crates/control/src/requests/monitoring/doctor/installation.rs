@@ -17,6 +17,7 @@ use crate::{
     services::{
         self,
         backups::{control_plane_key, self_backup},
+        clusters::{topology::cached_clusters, updates},
         hosts::{gateways, stored_builds},
         people::sso,
     },
@@ -81,7 +82,7 @@ async fn compare_version(
     Some((own.version, order))
 }
 
-pub(super) async fn gather(app: &App) -> Result<InstallationFacts> {
+pub(super) async fn gather(app: &App, first: &AgentDescription) -> Result<InstallationFacts> {
     let settings = store::sso::settings(&mut *app.store.read().await?).await?;
     let is_sso_required = settings.as_ref().is_some_and(|settings| settings.required);
     let password_only =
@@ -96,6 +97,12 @@ pub(super) async fn gather(app: &App) -> Result<InstallationFacts> {
     stalls.retain(|alert| alert.condition.kind == AlertKind::TaskStalled);
     let joined = app.agent.joined_hosts();
     let has_standby = joined.iter().any(|entry| entry.host.standby);
+    let cache = cached_clusters(app).await?;
+    let system = cache.not_deleting().find(|topology| topology.cluster.is_system());
+    let database_end_of_life = system.and_then(|system| {
+        let pending = updates::pending(app, first, &system.cluster, &system.nodes);
+        pending.describe_end_of_life(&system.cluster.version, app.now())
+    });
     Ok(InstallationFacts {
         // Without backups of itself, Mainstay needs no kit.
         kit: app.options.self_backup_dir.is_some().then_some(control_plane_kit_facts(app).await?),
@@ -110,6 +117,7 @@ pub(super) async fn gather(app: &App) -> Result<InstallationFacts> {
         build_not_stored: stored_builds::first_problem(app).await?,
         // With the first host, two others make three.
         lacks_high_availability: joined.len() >= 2 && !has_standby,
+        database_end_of_life,
         stalled_tasks: stalls.into_iter().map(|alert| alert.condition.sentence).collect(),
     })
 }
