@@ -227,6 +227,7 @@ table! {
     SetMembers => set_members,
     EnableFailover => enable_failover,
     PauseFailover => pause_failover,
+    GiveUpPrimary => give_up_primary,
     ListLeaders => list_leaders,
     NoteLeaderRecord => note_leader_record,
     DeferTakeover => defer_takeover,

@@ -87,7 +87,7 @@ pub struct DurableState {
     /// The epoch in which this node became the primary. It is set until the node is fenced, or the
     /// control plane decides the roles again.
     pub led: Option<u64>,
-    /// Whether this primary has given up its role, because its engine did not come back in time.
+    /// Whether this primary has given up its role, as when its engine did not come back in time.
     pub gave_up: bool,
     /// Every node that may be a candidate of this primary, including through a write whose outcome
     /// is unknown.

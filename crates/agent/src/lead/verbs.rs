@@ -22,8 +22,8 @@ use mainstay_model::{
     },
 };
 use mainstay_rpc::verbs::{
-    CheckEtcd, DeferTakeover, Done, EnableFailover, EtcdHealth, ListLeaders, NoteLeaderRecord,
-    PauseFailover, PollLeaders, Polled, SealReplica, SetCoordination, SetMembers,
+    CheckEtcd, DeferTakeover, Done, EnableFailover, EtcdHealth, GiveUpPrimary, ListLeaders,
+    NoteLeaderRecord, PauseFailover, PollLeaders, Polled, SealReplica, SetCoordination, SetMembers,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -358,6 +358,15 @@ impl Agent {
             self.save_and_set_gates(&failover_node).await?;
         }
         Ok(value)
+    }
+
+    pub(crate) async fn give_up_primary(
+        &self,
+        verb: GiveUpPrimary,
+        _: &CallContext,
+    ) -> Result<Done> {
+        self.failover.node(&verb.node).inspect(|node| node.machine.lock().give_up());
+        Ok(Done {})
     }
 
     pub(crate) async fn defer_takeover(

@@ -10,3 +10,4 @@ pub mod resync;
 pub mod resync_node;
 pub mod shard_steps;
 pub mod shards;
+mod system_move;

@@ -195,17 +195,14 @@ async fn drain(call: &Call, host: &Host, to: Option<&str>) -> Result<dto::HostDr
     for cluster_nodes in nodes_on(app, host).await?.chunk_by(|a, b| a.0.id == b.0.id) {
         let cluster = &cluster_nodes[0].0;
         let names = cluster_nodes.iter().map(|(_, node)| node.name.clone()).collect::<Vec<_>>();
-        let moved = match cluster.is_system() {
-            true => Err(system_cluster::in_use_error()),
-            false => nodes::move_away(app, &call.actor, cluster, &names, to).await.map_err(|e| {
-                if e.code != ErrorCode::WouldLoseData {
-                    return e;
-                }
-                let by_hand = ActionKind::MoveNode.on(&cluster.name).target(&names[0]);
-                e.with_hint(Message::new(format!("only {by_hand} takes that option"), [by_hand]))
-            }),
-        };
+        let moved = nodes::move_away(app, &call.actor, cluster, &names, to).await.map_err(|e| {
+            if e.code != ErrorCode::WouldLoseData {
+                return e;
+            }
+            let by_hand = ActionKind::MoveNode.on(&cluster.name).target(&names[0]);
+            e.with_hint(Message::new(format!("only {by_hand} takes that option"), [by_hand]))
+        });
         moves.push((cluster.clone(), moved));
     }
-    view::moves(app, moves).await
+    view::moves(call, moves).await
 }

@@ -7,7 +7,7 @@ use crate::requests::{
 };
 use futures::{Stream, StreamExt, stream::BoxStream};
 use mainstay_api_types as dto;
-use mainstay_model::{ActionKind, Error, OperationId, OptionalExtension, Result};
+use mainstay_model::{ActionKind, Error, OperationId, OptionalExtension, ProjectId, Result};
 use mainstay_operations::{ExecutionStatus, OperationFilter, OperationView};
 
 pub async fn list_operations(call: Call) -> Result<dto::List<dto::Operation>> {
@@ -85,7 +85,7 @@ pub async fn abandon_operation(call: Call, id: String) -> Result<Reply> {
 }
 
 /// Finds an operation that the caller may see, and redacts it for a token that is limited to
-/// copies. Only administrators see operations without a project.
+/// copies. Only administrators see operations without a project, and those of the system cluster.
 async fn find(call: &Call, id: &str) -> Result<OperationView> {
     let missing = || Error::no_such_id("operation", id, ActionKind::ShowOperations.action());
     let view = call
@@ -96,8 +96,10 @@ async fn find(call: &Call, id: &str) -> Result<OperationView> {
         .optional()?
         .ok_or_else(missing)?;
     let is_in_project = match &view.project {
-        Some(project) => project == call.project.id.as_str(),
-        None => call.actor.administrator,
+        Some(project) if project != ProjectId::SYSTEM.as_str() => {
+            project == call.project.id.as_str()
+        }
+        _ => call.actor.administrator,
     };
     // A limited token does not see the backup of the source that its request has started.
     let is_hidden = call.actor.copy_scope.as_deref().is_some_and(|scope| {

@@ -157,6 +157,13 @@ impl FailoverMachine {
         }
     }
 
+    /// Gives up the role of primary as if the engine had not come back, if a candidate can take over.
+    pub fn give_up(&mut self) {
+        self.durable.gave_up |= self.key().is_some_and(|key| {
+            key.has_leader() && self.durable.led == Some(key.epoch) && key.allows_takeover()
+        });
+    }
+
     /// Notes a candidate's promise. `round` is the time at which it was asked for. With the last
     /// promise of the current round, the lease runs from that time.
     pub fn on_promise(&mut self, by: &NodeId, round: u64) {

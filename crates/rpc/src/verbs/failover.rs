@@ -80,6 +80,8 @@ verbs! {
     /// than this one has taken over. With `is_lost`, the node is cut off as soon as its lease ends.
     /// Returns the resulting leader key.
     PauseFailover as "PauseLead" { cluster: ClusterId, node: NodeId, is_lost: bool } -> Option<VersionedRecord> where on node;
+    /// Ends the node's time as the primary, if a replica could take over. The agents then choose one.
+    GiveUpPrimary { node: NodeId } -> Done where on node;
     /// Returns each cluster's leader key, as this host last saw it.
     ListLeaders as "Leaders" {} -> BTreeMap<ClusterId, VersionedRecord>;
     /// Tells the host a value of the cluster's leader key that it may not have seen.

@@ -11,6 +11,7 @@ use crate::{
             remove_node::{self, RemoveNode},
             shard_steps,
             shards::promote as shard_promote,
+            system_move,
         },
         submit::child,
     },
@@ -48,7 +49,7 @@ pub struct State {
     /// Whether the user accepts the loss of volatile data.
     #[serde(default)]
     pub allows_data_loss: bool,
-    /// Whether none of the nodes was a primary when the operation began.
+    /// Whether the operation, as it began, promotes no node.
     #[serde(default)]
     pub moves_only_replicas: bool,
 }
@@ -114,6 +115,10 @@ impl Operation for MoveNode {
         // come before the plain promotion.
         match (step, state.successor()) {
             (Effect::Add, _) => add(cx, state).await,
+            (Effect::Check, _) if topology.cluster.is_system() => {
+                system_move::wait_until_ready(cx, &state.cluster).await
+            }
+            (Effect::Promote, _) if topology.cluster.is_system() => Ok(()),
             (Effect::Check, _) if topology.cluster.has_own_failover() => {
                 require_removable(cx, state, &topology).await
             }
@@ -224,7 +229,11 @@ async fn remove(
     state: &State,
     select_node: fn(&Move) -> &NodeId,
 ) -> Result<()> {
+    let is_system = cx.app.cluster(&state.cluster).await?.is_system();
     for node in state.moves.iter().map(select_node) {
+        if is_system {
+            system_move::retire(cx, &state.cluster, node).await?;
+        }
         let topology = topology::load(&cx.app, &state.cluster).await?;
         // A node without a row is already gone, but its child operation may not have ended. That
         // child is found by its key and waited for, so any peer will do for its state.
@@ -240,7 +249,8 @@ async fn remove(
             node: node.clone(),
             peer,
             ends_read_only: !state.had_read_only,
-            accepts_loss: false,
+            // The system cluster fails over only to a replica with every acknowledged write.
+            accepts_loss: is_system,
         };
         child::<RemoveNode>(cx, &key, &child_state).await?;
     }

@@ -14,7 +14,7 @@ use crate::{
     },
     services::{
         clusters::topology::nodes_on,
-        hosts::{forget_host::forget, placement, providers, ssh},
+        hosts::{forget_host::forget, placement, providers, ssh, system_cluster},
         people::administrator_tokens,
         storages::local,
     },
@@ -115,7 +115,7 @@ fn cost_warning(machine: &Machine) -> Message {
 /// if it does not answer and the user has declared it lost for good (`is_gone`).
 async fn plan_remove(app: &App, host: &Host, is_gone: bool) -> Result<Vec<Message>> {
     let name = &host.name;
-    require_not_first_host(host)?;
+    require_not_first_host(app, host).await?;
     let is_answering = view::check_now(app, host).await;
     let nodes = nodes_on(app, host).await?;
     if !nodes.is_empty() && (is_answering || !is_gone) {
@@ -143,14 +143,19 @@ async fn plan_remove(app: &App, host: &Host, is_gone: bool) -> Result<Vec<Messag
     Ok(nodes.iter().map(loss_warning).collect())
 }
 
-fn require_not_first_host(host: &Host) -> Result<()> {
-    match host.member {
-        None => Err(Error::conflict(
-            ErrorCode::FirstHost,
-            format!("host {} runs Mainstay itself and cannot be removed", host.name),
-        )),
-        Some(_) => Ok(()),
+async fn require_not_first_host(app: &App, host: &Host) -> Result<()> {
+    if host.member.is_some() {
+        return Ok(());
     }
+    let name = &host.name;
+    let why = format!("host {name} runs Mainstay itself and cannot be removed");
+    let error = Error::conflict(ErrorCode::FirstHost, why);
+    if !system_cluster::load(app).await?.is_some_and(|record| record.has_database()) {
+        return Err(error);
+    }
+    let drain = ActionKind::DrainHost.target(name);
+    let hint = format!("another host leads some seconds after {drain} has moved its nodes");
+    Err(error.with_hint(Message::new(hint, [drain])))
 }
 
 fn loss_warning((cluster, node): &(Cluster, Node)) -> Message {
@@ -201,7 +206,7 @@ pub async fn replace_host(call: Call, id: String, request: dto::ReplaceHost) -> 
     let app = &*call.app;
     let old = find(&call, &id).await?;
     let new = resolve(app, &request.with).await?;
-    require_not_first_host(&old)?;
+    require_not_first_host(app, &old).await?;
     if old.id == new.id {
         let add = ActionKind::AddHost.action();
         let why = format!("host {} cannot replace itself; add the new host with {add}", old.name);
@@ -283,5 +288,5 @@ async fn rebuild(call: &Call, nodes: &[(Cluster, Node)]) -> Result<dto::HostDrai
         };
         begun.push((cluster.clone(), rebuilt));
     }
-    view::moves(app, begun).await
+    view::moves(call, begun).await
 }

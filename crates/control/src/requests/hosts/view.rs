@@ -204,7 +204,7 @@ fn host_node((cluster, node): &(Cluster, Node)) -> dto::HostNode {
 /// Sorts the attempts to move nodes off a host, each with its cluster, into the operations that
 /// have started and the refusals.
 pub(super) async fn moves(
-    app: &App,
+    call: &Call,
     results: Vec<(Cluster, Result<OperationId>)>,
 ) -> Result<dto::HostDrain> {
     let mut moves = vec![];
@@ -212,8 +212,9 @@ pub(super) async fn moves(
     for (cluster, submitted) in results {
         match submitted {
             Ok(id) => {
-                let operation = operation(app.runner.get(&id).await?);
-                moves.push(dto::HostMove { project: cluster.project.to_string(), operation });
+                let operation = operation(call.app.runner.get(&id).await?);
+                let project = if cluster.is_system() { &call.project.id } else { &cluster.project };
+                moves.push(dto::HostMove { project: project.to_string(), operation });
             }
             Err(e) => refusals.push(e.context(&cluster.name)),
         }

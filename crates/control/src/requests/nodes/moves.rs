@@ -17,7 +17,7 @@ use crate::{
             require_running,
             topology::{self, Topology},
         },
-        hosts::{engines, placement},
+        hosts::{engines, placement, system_cluster},
         nodes::multi_primary,
     },
 };
@@ -99,6 +99,9 @@ async fn plan_move(
         all.names.extend(placed.names);
         all.warnings.extend(placed.warnings);
     }
+    if cluster.is_system() {
+        system_cluster::require_can_move(topology, &all.hosts)?;
+    }
     Ok(all)
 }
 
@@ -128,7 +131,7 @@ pub async fn move_away(
         had_read_only: cluster.read_only.is_some(),
         default_port: engines::get(app, &cluster.engine).await?.default_port,
         allows_data_loss: by.allows_data_loss,
-        moves_only_replicas: nodes.iter().all(is_replica),
+        moves_only_replicas: cluster.is_system() || nodes.iter().all(is_replica),
     };
     state.guard_data(app, cluster).await?;
     submit::<move_node::MoveNode>(app, by, cluster, &state).await

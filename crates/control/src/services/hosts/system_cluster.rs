@@ -4,10 +4,12 @@
 //! Every step of an operation is first written to that database. So nothing may pause the cluster's
 //! failover or its endpoint while it is in use: the write that ends the pause could not be made.
 
-use crate::App;
+use crate::{App, plan::clusters::topology::Topology};
 use mainstay_model::{
-    ActionKind, ClusterId, Error, ErrorCode, HostId, OperationId, OptionalExtension, Result,
+    ActionKind, ClusterId, Error, ErrorCode, HostId, NodeId, OperationId, OptionalExtension,
+    Result,
     cluster::{Cluster, DesiredState},
+    node::{Node, NodeStatus},
 };
 use mainstay_operations::Tx;
 use mainstay_store as store;
@@ -91,17 +93,42 @@ pub(crate) async fn give_up(tx: &mut Tx) -> Result<()> {
 /// Fails if the cluster holds Mainstay's own database now.
 pub(crate) async fn require_unused(app: &App, cluster: &Cluster) -> Result<()> {
     if cluster.is_system() && load(app).await?.is_some_and(|record| record.has_database()) {
-        return Err(in_use_error());
+        let off = ActionKind::TurnHighAvailabilityOff.action();
+        let why = format!(
+            "Mainstay's own database needs its cluster as it is; drain a host to move its copy, or \
+             run {off}"
+        );
+        return Err(Error::conflict(ErrorCode::SystemCluster, why).with_action(off));
     }
     Ok(())
 }
 
-pub(crate) fn in_use_error() -> Error {
-    let off = ActionKind::TurnHighAvailabilityOff.action();
-    let on = ActionKind::TurnHighAvailabilityOn.action();
-    let why = format!(
-        "the cluster of Mainstay's own database cannot be changed; to give it other hosts or a \
-         newer version, run {off}, and then {on}"
-    );
-    Error::conflict(ErrorCode::SystemCluster, why).with_actions([off, on])
+/// Fails unless all copies are in service, and none of them is on one of these hosts.
+pub(crate) fn require_can_move(topology: &Topology, to: &[Option<HostId>]) -> Result<()> {
+    if topology.nodes.iter().any(|node| node.phase.is_some()) {
+        let why = "a copy of Mainstay's database is not rebuilt yet; try again when \
+                   `mainstay control-plane ha show` reports no problem";
+        return Err(Error::conflict(ErrorCode::SystemCluster, why));
+    }
+    if topology.nodes.iter().any(|node| to.contains(&node.host)) {
+        let add = ActionKind::AddHost.action();
+        let off = ActionKind::TurnHighAvailabilityOff.action();
+        let why = format!(
+            "each copy of Mainstay's database needs a host of its own; add one with {add}, or run \
+             {off}"
+        );
+        return Err(Error::conflict(ErrorCode::SystemCluster, why).with_actions([add, off]));
+    }
+    Ok(())
+}
+
+/// Marks a replica as fenced, so that the primary stops counting on it.
+pub(crate) async fn mark_fenced(app: &App, id: &NodeId) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    let node = store::nodes::get(&mut tx, id).await?;
+    if store::clusters::get(&mut tx, &node.cluster).await?.is_sole_primary(id) {
+        return Ok(());
+    }
+    store::nodes::update(&mut tx, &Node { phase: Some(NodeStatus::Fenced), ..node }).await?;
+    store::commit(tx).await
 }

@@ -31,7 +31,6 @@ use mainstay_model::{
     Error, ErrorCode, ErrorKind, OptionalExtension, Result, Time,
     alert::{AlertCondition, AlertKind},
     fleet::HighAvailabilityState,
-    node::{Node, NodeStatus},
 };
 use mainstay_operations::{ExecutionStatus, LockMode, Operation};
 use mainstay_store::{self as store, lease};
@@ -42,12 +41,16 @@ const READY_TIMEOUT_SECONDS: f64 = 180.0;
 const RETRY_SECONDS: i64 = 30;
 /// A reboot and the rebuild of the host's node raise no alert.
 const ALERT_DELAYS: Delays = Delays { raise: 300.0, pause: 10.0, clear: 0.0 };
+/// The command that has drained the leading host gets its last answers in this time.
+const HANDOVER_DELAY_SECONDS: i64 = 5;
 const ALERT_OBJECT: &str = "control_plane";
 
 #[derive(Default)]
 pub(crate) struct State {
     pending: PendingAlerts,
     next_operation_at: Option<Time>,
+    /// Since when the leading host is drained, and has no nodes.
+    drained_at: Option<Time>,
 }
 
 impl State {
@@ -65,6 +68,7 @@ pub(crate) async fn all(app: &App, state: &mut State) -> Result<()> {
         (Phase::Preparing, topology) => watch_creation(app, &record, topology.as_ref()).await,
         (Phase::InUse, Some(topology)) => {
             appoint_standbys(app, &topology).await?;
+            leave_drained_host(app, &topology, state).await?;
             repair_nodes(app, &record, &topology, state).await
         }
         (Phase::Leaving, _) => hand_back(app, &record).await,
@@ -144,7 +148,7 @@ async fn repair_nodes(
     for (node, facts) in topology.nodes.iter().zip(&facts) {
         let has_free_host = facts.host.is_none() && has_free_host(app, topology).await?;
         match facts.repair(has_free_host) {
-            Some(Repair::Fence) => mark_fenced(app, node).await?,
+            Some(Repair::Fence) => system_cluster::mark_fenced(app, &node.id).await?,
             Some(Repair::Rebuild) if state.may_submit(app) => {
                 let failover = cluster.setup.failover_loss.as_ref();
                 let rebuild = resync_node::State {
@@ -172,14 +176,24 @@ async fn has_free_host(app: &App, topology: &Topology) -> Result<bool> {
     Ok(false)
 }
 
-async fn mark_fenced(app: &App, node: &Node) -> Result<()> {
-    let mut tx = app.store.begin_write().await?;
-    let cluster = store::clusters::get(&mut tx, &node.cluster).await?;
-    let node = store::nodes::get(&mut tx, &node.id).await?;
-    if cluster.is_sole_primary(&node.id) {
+/// Asks another standby to lead once the leading host is drained, so that it can be removed.
+async fn leave_drained_host(app: &App, topology: &Topology, state: &mut State) -> Result<()> {
+    let leader = hosts::first(app).await?;
+    if !leader.drained || !topology::nodes_on(app, &leader).await?.is_empty() {
+        state.drained_at = None;
         return Ok(());
     }
-    store::nodes::update(&mut tx, &Node { phase: Some(NodeStatus::Fenced), ..node }).await?;
+    if app.now() < state.drained_at.get_or_insert(app.now()).plus_seconds(HANDOVER_DELAY_SECONDS) {
+        return Ok(());
+    }
+    let mut tx = app.store.begin_write().await?;
+    for id in topology.nodes.iter().filter_map(|node| node.host.as_ref()) {
+        let is_drained = store::hosts::get(&mut tx, id).await?.drained;
+        if !is_drained && lease::is_standby_connected(&mut tx, id).await? {
+            lease::set_successor(&mut tx, Some(id)).await?;
+            break;
+        }
+    }
     store::commit(tx).await
 }
 

@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Waits until each replica could take over.
-pub(super) async fn wait_for_candidates(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
+pub(crate) async fn wait_for_candidates(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
     let nodes = topology::load(&cx.app, cluster).await?.nodes.len();
     let mut wait = Wait::new(TIMEOUT, POLL_INTERVAL);
     loop {
@@ -29,7 +29,7 @@ pub(super) async fn wait_for_candidates(cx: &StepContext<App>, cluster: &Cluster
             return Ok(());
         }
         if !wait.tick().await {
-            let why = "not every copy of Mainstay's database is up to date, so none is restarted";
+            let why = "not every copy of Mainstay's database is up to date, so none is stopped";
             return Err(Error::failed(ErrorCode::SystemCluster, why));
         }
         cx.progress(None, "waiting until each replica could take over");

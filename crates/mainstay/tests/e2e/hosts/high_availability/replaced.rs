@@ -73,6 +73,40 @@ fn commands_reach_the_leader_from_every_host() {
 }
 
 #[test]
+fn running_hosts_are_retired_with_their_copies_of_the_database() {
+    let Some(mut installation) = Installation::highly_available() else { return };
+    installation.wait_until_ready();
+    installation.must_run("a", "node remove postgres postgres-3 --yes");
+    let refused = installation.run("a", "host drain a");
+    assert!(refused.code == 1 && refused.err.contains("needs a host of its own"), "{refused:?}");
+
+    // The first host leads, and has the primary of Mainstay's database.
+    installation.join("d", 4, None);
+    let refused = installation.run("b", "host remove a --yes");
+    assert!(refused.code == 4 && refused.err.contains("host drain a"), "{refused:?}");
+    installation.must_run("b", "host drain a");
+    until("the drained host is removed", || installation.run("b", "host remove a --yes").code == 0);
+    installation.cut_power("a");
+    let is_ready = |installation: &Installation| {
+        saw(installation.json("d", "control-plane ha show"))["ready"] == true
+    };
+    until("three other hosts have the database", || is_ready(&installation));
+
+    installation.join("e", 5, None);
+    let old = if installation.leader() == "c" { "b" } else { "c" };
+    until("a standby is replaced", || {
+        installation.run("d", &format!("host replace {old} e --yes")).code == 0
+    });
+    assert_eq!(installation.machine(old).node_directories(), 0);
+    installation.cut_power(old);
+    until("the new host can take over", || is_ready(&installation));
+    installation.cut_power(installation.leader());
+    installation.must_run(installation.leader(), "project create afterwards");
+    let alerts = installation.json(installation.leader(), "alert list --state=all").to_string();
+    assert!(alerts.starts_with('[') && !alerts.contains("mainstay-db"), "{alerts}");
+}
+
+#[test]
 fn every_original_host_is_replaced() {
     let Some(mut installation) = Installation::highly_available() else { return };
     installation.wait_until_ready();

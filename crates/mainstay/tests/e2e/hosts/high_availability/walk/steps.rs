@@ -136,7 +136,7 @@ impl Walk {
         name
     }
 
-    /// Runs a command until Mainstay no longer has this host.
+    /// Runs a command until Mainstay no longer has this host, and switches that off.
     fn remove_host(&mut self, host: &str, command: &str) {
         until("the host is removed", || {
             self.follow(command);
@@ -145,6 +145,9 @@ impl Walk {
             self.sleep(2000..3000);
             is_gone
         });
+        if !self.installation.off.iter().any(|off| off == host) {
+            self.installation.unplug(host);
+        }
         self.hosts.retain(|known| *known != host);
         self.installation.added.retain(|machine| machine.name != host);
         self.disks.remove(host);
@@ -158,7 +161,7 @@ impl Walk {
         self.remove_host(old, &format!("host replace {old} {new} --yes"));
     }
 
-    /// Moves all nodes from a host to a new one, switches it off, and removes it.
+    /// Moves all nodes from a host to a new one, and removes it.
     fn drain(&mut self) {
         let old = self.any_host();
         self.add_host();
@@ -174,7 +177,6 @@ impl Walk {
             drained.code == 0
         });
         self.follow_advice_until_healthy();
-        self.installation.unplug(old);
         self.remove_host(old, &format!("host remove {old} --yes"));
     }
 
