@@ -5,7 +5,7 @@ use crate::{
     hosts::voting::survives_host_loss,
     support::cloud::{Cloud, FIRST_HOST, assert_refused, http},
 };
-use mainstay_testkit::until;
+use mainstay_testkit::{saw, until};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -221,20 +221,13 @@ fn refusals_leave_no_machine(kind: &'static str) {
         &["does not have Mainstay's labels"],
     );
     c.control("plant", json!({ "installation": machine["labels"]["mainstay-installation"] }));
-    let alert = until("it is told", || {
-        c.cli("alert list")
-            .as_array()
-            .unwrap()
-            .iter()
-            .find(|a| a["kind"] == "unknown_machines")
-            .cloned()
+    // A search that runs meanwhile may find only one of the two.
+    until("the alert names the machine and the volume", || {
+        let alerts = saw(c.cli("alert list"));
+        let alert = alerts.as_array()?.iter().find(|alert| alert["kind"] == "unknown_machines")?;
+        let sentence = alert["sentence"].as_str()?;
+        (sentence.contains("machine planted") && sentence.contains("volume")).then_some(())
     });
-    assert!(
-        ["machine planted", "volume"]
-            .iter()
-            .all(|what| alert["sentence"].as_str().unwrap().contains(what)),
-        "{alert}"
-    );
     let foreign = c
         .cli("provider machines")
         .as_array()
@@ -407,7 +400,7 @@ fn a_cluster_gets_machines_and_the_firewall_follows_its_allow_list() {
     );
     c.cli(&format!("engine install --from {}", file.display()));
     let operation = c.cli(&format!(
-        "cluster create shop --engine postgres --replicas 1 {} --no-wait",
+        "cluster create shop --engine postgres --replicas 1 {} --no-wait --accept-vulnerabilities postgresql-2026-11",
         c.machine_flags()
     ));
     let waiting = c.cli("cluster show shop");
