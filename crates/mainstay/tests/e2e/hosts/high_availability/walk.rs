@@ -13,7 +13,7 @@ use crate::{
     support::{CommandOutput, durability::wait_for_candidates},
 };
 use jiff::Timestamp;
-use mainstay_testkit::{Disk, next_seed, saw, until};
+use mainstay_testkit::{Disk, next_seed, saw, soaks, until};
 use rand::{SeedableRng, rngs::StdRng};
 use serde_json::Value;
 use std::{collections::BTreeMap, io::Write, time::Instant};
@@ -59,6 +59,7 @@ impl Walk {
         wait_for_candidates(m, "postgres", 2);
         m.cli(&["db-user", "create", "postgres", "probe", "--access=read-only"]);
         m.cli(&["backup", "control-plane", "--save-kit", &installation.kit()]);
+        m.cli(&["backup", "control-plane", "--now"]);
         m.cli(&["control-plane", "ha", "on"]);
         let mut walk = Walk {
             writers: Writers::new(m),
@@ -125,6 +126,10 @@ impl Walk {
         let now = Timestamp::now();
         let is_later = |time: &Value| time.as_str().is_some_and(|time| now < time.parse().unwrap());
         self.ask("db-user rotate postgres probe --yes");
+        // Only `make soak` runs the task that makes this backup unasked.
+        if !soaks() {
+            self.ask("backup control-plane --now");
+        }
         until("Mainstay backs itself up", || {
             let backups = saw(self.ask("backup control-plane"));
             let mut all = backups.as_array().unwrap().iter();
