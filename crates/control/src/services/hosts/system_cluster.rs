@@ -106,9 +106,9 @@ pub(crate) async fn require_unused(app: &App, cluster: &Cluster) -> Result<()> {
 /// Fails unless all copies are in service, and none of them is on one of these hosts.
 pub(crate) fn require_can_move(topology: &Topology, to: &[Option<HostId>]) -> Result<()> {
     if topology.nodes.iter().any(|node| node.phase.is_some()) {
-        let why = "a copy of Mainstay's database is not rebuilt yet; try again when \
-                   `mainstay control-plane ha show` reports no problem";
-        return Err(Error::conflict(ErrorCode::SystemCluster, why));
+        let show = ActionKind::ShowHighAvailability.action();
+        let why = format!("a copy of Mainstay's database is not rebuilt yet; see {show}");
+        return Err(Error::conflict(ErrorCode::SystemCluster, why).with_action(show));
     }
     if topology.nodes.iter().any(|node| to.contains(&node.host)) {
         let add = ActionKind::AddHost.action();
