@@ -5,12 +5,32 @@ use mainstay_model::{Secret, control_plane_key};
 
 const CONTROL_PLANE_KIT: &str = "the recovery kit, which an administrator has saved with `mainstay backup control-plane --save-kit`";
 
+const EARLIER_BACKUPS: &str =
+    "Backups of earlier versions of Mainstay need the recovery key of the project default";
+
+/// Whether there are backups of Mainstay itself that only another kit opens.
+fn needs_other_kit(repositories: &[DiscoveredRepository]) -> bool {
+    repositories
+        .iter()
+        .any(|r| !r.opens && !r.unchecked && control_plane_key::is_repository(&r.cluster))
+}
+
+/// What to do if these repositories have no backup of Mainstay itself that the key opens.
+pub fn for_missing_backup(repositories: &[DiscoveredRepository], key: &Secret) -> String {
+    if needs_other_kit(repositories) || !control_plane_key::is_key(key) {
+        return for_control_plane(key);
+    }
+    format!(
+        "if Mainstay still runs, make one with `mainstay backup control-plane --now`. {EARLIER_BACKUPS}"
+    )
+}
+
 /// What to do if the key does not open Mainstay's own backups.
 pub fn for_control_plane(key: &Secret) -> String {
     if control_plane_key::is_key(key) {
-        return "the key of this kit may have been replaced since, or belong to another installation: use the newest kit. Backups of \
-                earlier versions of Mainstay need the recovery key of the project default"
-            .into();
+        return format!(
+            "the key of this kit may have been replaced since, or belong to another installation: use the newest kit. {EARLIER_BACKUPS}"
+        );
     }
     format!(
         "Mainstay's own backups need {CONTROL_PLANE_KIT}. This is the key of a project: it recovers that project's clusters, one at a time, with \
@@ -29,10 +49,7 @@ pub fn warning(repositories: &[DiscoveredRepository], key: &Secret) -> Option<St
     if control_plane_key::is_key(key) {
         return None;
     }
-    let has_newer = repositories
-        .iter()
-        .any(|r| !r.opens && !r.unchecked && control_plane_key::is_repository(&r.cluster));
-    let newer = if has_newer {
+    let newer = if needs_other_kit(repositories) {
         "The storage also has backups of a newer version. They need"
     } else {
         "Backups of newer versions need"

@@ -223,7 +223,7 @@ fn choose<'a>(
             e.message = format!(
                 "the storage has no backup of Mainstay itself that this key opens{unopened}"
             );
-            Err(e.with_hint(advice::for_control_plane(key)))
+            Err(e.with_hint(advice::for_missing_backup(repositories, key)))
         }
         several => {
             let descriptions: Vec<String> = several
@@ -292,6 +292,19 @@ mod tests {
         let error = Some("no answer".into());
         let unlisted = DiscoveredRepository { unchecked: true, error, ..repository(&[]) };
         assert_eq!(choose(&unlisted, None), Err(ErrorKind::Unavailable));
+    }
+
+    #[test]
+    fn the_kit_is_doubted_only_beside_backups_that_it_does_not_open() {
+        use mainstay_model::control_plane_key::{new_key, new_repository_id};
+        let key = new_key(&Secret::new("key"));
+        let hint = |found: &[DiscoveredRepository]| {
+            choose(found, &key, None).map(drop).unwrap_err().message
+        };
+        assert!(hint(&[]).contains("backup control-plane --now"));
+        let cluster = new_repository_id().unwrap();
+        let locked = DiscoveredRepository { cluster, opens: false, ..repository(&[]) };
+        assert!(hint(&[locked]).contains("use the newest kit"));
     }
 
     #[tokio::test]
