@@ -8,12 +8,11 @@
 
 use cap_std::fs::Dir;
 use mainstay_model::{ClusterId, NodeId};
-use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid, chownat, openat};
+use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid, chownat, openat, statat};
 use std::{
     ffi::{OsStr, OsString},
     fs::{File, Metadata},
     io::{Error, ErrorKind, Read, Result, Write},
-    os::unix::fs::MetadataExt,
     path::{Component, Path, PathBuf},
 };
 
@@ -180,16 +179,23 @@ pub fn remove_dir_all(path: impl AsRef<Path>) -> Result<()> {
 
 /// Changes the owner of `path` and of everything below it. A directory changes after its content.
 pub fn chown_all(path: impl AsRef<Path>, uid: u32, gid: u32) -> Result<()> {
-    let (path, found) = (path.as_ref(), metadata(&path)?);
-    if found.is_dir() {
-        read_dir(path)?.try_for_each(|entry| chown_all(entry?.0, uid, gid))?;
+    let (dir, name) = locate(path.as_ref())?;
+    chown_entry(&dir, name, uid, gid)
+}
+
+fn chown_entry(dir: &Dir, name: &OsStr, uid: u32, gid: u32) -> Result<()> {
+    let found = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
+    if FileType::from_raw_mode(found.st_mode).is_dir() {
+        let inner = Dir::from(openat(dir, name, ENTER | OFlags::NOFOLLOW, Mode::empty())?);
+        inner
+            .entries()?
+            .try_for_each(|entry| chown_entry(&inner, &entry?.file_name(), uid, gid))?;
     }
-    if (found.uid(), found.gid()) == (uid, gid) {
+    if (found.st_uid, found.st_gid) == (uid, gid) {
         return Ok(());
     }
-    let (dir, name) = locate(path)?;
     Ok(chownat(
-        &dir,
+        dir,
         name,
         Some(Uid::from_raw(uid)),
         Some(Gid::from_raw(gid)),
