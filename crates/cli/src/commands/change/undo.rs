@@ -100,9 +100,9 @@ async fn ask_and_undo(session: &Session, args: &Undo) -> Outcome<Report> {
         return report(perform(session, id, &count).await?).await;
     }
     session.plan_if_dry_run(&request).await?;
-    // The plan refuses what cannot be undone before anything is restored for it.
-    session.plan(&request).await?.summary.iter().take(1).for_each(|line| note(clean(line)));
     if !session.common.yes {
+        // The plan refuses what cannot be undone before anything is restored for it.
+        session.plan(&request).await?.summary.iter().take(1).for_each(|line| note(clean(line)));
         if change.has_rows {
             let counted = report(perform(session, id, &count).await?).await?;
             if counted.written() == 0 {

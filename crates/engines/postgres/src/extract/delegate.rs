@@ -48,8 +48,19 @@ pub(super) async fn create(
     stage: &str,
     task: Task<'_>,
 ) -> Result<Node> {
-    let admin = connect_admin_by_name(target, database).await?;
-    drop_role(&admin, stage).await?;
+    create_with(&connect_admin_by_name(target, database).await?, target, database, stage, task)
+        .await
+}
+
+/// The same as [`create`], with a session of the administrator in that database.
+pub(super) async fn create_with(
+    admin: &Session,
+    target: &Node,
+    database: &str,
+    stage: &str,
+    task: Task<'_>,
+) -> Result<Node> {
+    drop_role(admin, stage).await?;
     let name = role_name(stage);
     let role = ident(&name);
     let password = Secret::new(format!("{:032x}", rand::random::<u128>()));

@@ -144,22 +144,20 @@ impl<'a> Attempt<'a> {
             by_columns.entry(item.change.columns()).or_default().push(item);
         }
         let mut others = vec![];
-        for (columns, items) in by_columns {
+        for (columns, mut items) in by_columns {
             if self.suspects.involves(table, &columns) {
                 others.extend(items);
                 continue;
             }
             let after = Vec::from_iter(items.iter().filter_map(|item| item.change.after()));
-            let stored = live.compare_and_set(table, &columns, &saved_rows(&items), &after).await?;
-            let mut stored = stored.into_iter();
-            for item in items {
-                let Some(row) = stored.next().flatten() else {
-                    others.push(item);
-                    continue;
-                };
-                require_stored(&self.context.tables[table], &columns, item.change.row(), &row)?;
-                self.count(table, Phase::Updated, &columns, 1);
+            let is_set = live.compare_and_set(table, &columns, &saved_rows(&items), &after).await?;
+            let mut is_set = is_set.into_iter();
+            others.extend(items.extract_if(.., |_| is_set.next() != Some(true)));
+            if !items.is_empty() {
+                self.count(table, Phase::Updated, &columns, items.len());
             }
+            // The server would be idle while their many values are freed.
+            tokio::task::spawn_blocking(move || drop(items));
         }
         Ok(others)
     }

@@ -5,7 +5,7 @@
 
 use super::{
     display::{Names, RowList},
-    rows::{RowFile, RowReader, collect_batch, decode, records, size, values},
+    rows::{Key, RowFile, RowReader, collect_batch, decode, records, size, values},
     rule::RowChange,
 };
 use foldhash::quality::RandomState;
@@ -148,12 +148,12 @@ impl ChangeReader {
     }
 
     pub fn next(&mut self) -> Result<Option<RowChange>> {
-        let Some(row) = self.0.next()?.as_deref().and_then(decode) else { return Ok(None) };
+        let Some(row) = self.0.next()?.and_then(decode) else { return Ok(None) };
         Ok(Some(match self.1 {
             Phase::Inserted => RowChange::Inserted(row),
             Phase::Deleted => RowChange::Deleted(row),
             Phase::Updated => {
-                let after = self.0.next()?.as_deref().and_then(decode);
+                let after = self.0.next()?.and_then(decode);
                 let after = after.ok_or_else(|| Error::internal("a saved row is cut off"))?;
                 RowChange::Updated { before: row, after }
             }
@@ -307,16 +307,6 @@ impl Comparison {
         hasher.finish()
     }
 
-    fn key(&self, record: &[u8]) -> Vec<u8> {
-        let mut key = Vec::with_capacity(16 * self.key.len());
-        for index in &self.key {
-            let value = values(record).nth(*index).flatten().unwrap_or_default();
-            key.extend_from_slice(&value.len().to_le_bytes());
-            key.extend_from_slice(value);
-        }
-        key
-    }
-
     /// Compares two files, and deletes them.
     fn compare(&mut self, paths: &[PathBuf; 2], depth: u32) -> Result<()> {
         let [before, after] = paths;
@@ -335,10 +325,10 @@ impl Comparison {
             while let Some(record) = input.next()? {
                 // Neighbouring keys stay together at first. Otherwise the undo of each share would
                 // write to every page of the table again.
-                let key = self.key(&record);
                 let ignored = if depth == 0 { NEIGHBOUR_BYTES } else { 0 };
-                let share = hasher.hash_one(&key[..key.len().saturating_sub(ignored)]) % shares;
-                outputs[share as usize].push_record(&record)?;
+                let mut state = hasher.build_hasher();
+                Key { record, columns: &self.key }.hash_without_end(ignored, &mut state);
+                outputs[(state.finish() % shares) as usize].push_record(record)?;
             }
             outputs.into_iter().try_for_each(RowFile::close)?;
             files::remove_file(path)?;
@@ -351,33 +341,35 @@ impl Comparison {
 
     fn compare_in_memory(&mut self, before: &Path, after: &Path) -> Result<()> {
         let bytes = files::read(before)?;
+        let columns = self.key.clone();
         // The rows keep the order in which they were read.
         let mut earlier = Vec::from_iter(records(&bytes)?.into_iter().map(Some));
         let mut places = HashMap::with_capacity_and_hasher(earlier.len(), RandomState::default());
         for (place, record) in earlier.iter().flatten().enumerate() {
-            if places.insert(self.key(record), place).is_some() {
+            if places.insert(Key { record, columns: &columns }, place).is_some() {
                 return Err(Error::integrity("two restored rows of a table have the same key"));
             }
         }
         let mut input = RowReader::open(after)?;
         while let Some(record) = input.next()? {
-            match places.get(&self.key(&record)).and_then(|place| earlier[*place].take()) {
+            let place = places.get(&Key { record, columns: &columns });
+            match place.and_then(|place| earlier[*place].take()) {
                 Some(old) if old == record => self.totals.same_rows += 1,
                 Some(old) => {
                     self.updated.push_record(old)?;
-                    self.updated.push_record(&record)?;
+                    self.updated.push_record(record)?;
                     self.totals.rows[Phase::Updated as usize] += 1;
-                    let change = self.content_hash(&record).wrapping_sub(self.content_hash(old));
+                    let change = self.content_hash(record).wrapping_sub(self.content_hash(old));
                     if change != 0 {
                         let sum = self.totals.updated_balance.unwrap_or(0);
                         self.totals.updated_balance = Some(sum.wrapping_add(change));
                     }
                 }
                 None => {
-                    self.inserted.push_record(&record)?;
+                    self.inserted.push_record(record)?;
                     self.totals.rows[Phase::Inserted as usize] += 1;
                     self.totals.balance =
-                        self.totals.balance.wrapping_add(self.content_hash(&record));
+                        self.totals.balance.wrapping_add(self.content_hash(record));
                 }
             }
         }

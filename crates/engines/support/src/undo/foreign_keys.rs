@@ -150,8 +150,8 @@ async fn read_parents(
 
 /// Reads either the lost parents, or the other suspects.
 fn next_suspects(reader: &mut RowReader, is_lost: bool) -> Result<Option<Vec<Suspect>>> {
-    let parse = |record: Vec<u8>| {
-        let mut values = decode(&record)?;
+    let parse = |record: &[u8]| {
+        let mut values = decode(record)?;
         let origin = usize::from_le_bytes(values.pop()??.try_into().ok()?);
         let side = *[Side::Child, Side::Parent, Side::LostParent].get(origin & 3)?;
         Some((origin >> 2, side, values))

@@ -99,16 +99,16 @@ pub trait LiveTables: Send {
     async fn write(&mut self, table: usize, write: Write<'_>, rows: &[&Row]) -> Result<Written>;
 
     /// Sets the columns from `before` in those rows that have the values of `after` in all of them,
-    /// which saves reading them first. Returns what it has stored, and `None` for each row that it
-    /// has left as it is. It may leave any row.
+    /// which saves reading them first. Returns for each row whether it now has exactly the values
+    /// of `before` in them. The others are left as they are, and it may leave any row.
     async fn compare_and_set(
         &mut self,
         _table: usize,
         _columns: &[usize],
         before: &[&Row],
         _after: &[&Row],
-    ) -> Result<Vec<Option<Row>>> {
-        Ok(vec![None; before.len()])
+    ) -> Result<Vec<bool>> {
+        Ok(vec![false; before.len()])
     }
 
     /// Finds the parent for each of these values of a foreign key, none of which is NULL. Returns

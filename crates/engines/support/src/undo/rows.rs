@@ -4,6 +4,7 @@ use mainstay_drivers::{Result, files};
 use mainstay_model::Error;
 use std::{
     fs::File,
+    hash::{Hash, Hasher},
     io::{BufRead, BufReader, BufWriter, Read, Write},
     path::Path,
 };
@@ -53,25 +54,26 @@ impl RowFile {
 }
 
 /// Reads the records of a [`RowFile`].
-pub(super) struct RowReader(BufReader<File>);
+pub(super) struct RowReader {
+    file: BufReader<File>,
+    record: Vec<u8>,
+}
 
 impl RowReader {
     pub fn open(path: &Path) -> Result<RowReader> {
-        Ok(RowReader(BufReader::with_capacity(BUFFER_BYTES, files::open(path)?)))
+        let file = BufReader::with_capacity(BUFFER_BYTES, files::open(path)?);
+        Ok(RowReader { file, record: vec![] })
     }
 
-    pub fn next(&mut self) -> Result<Option<Vec<u8>>> {
-        if self.0.fill_buf()?.is_empty() {
+    pub fn next(&mut self) -> Result<Option<&[u8]>> {
+        if self.file.fill_buf()?.is_empty() {
             return Ok(None);
         }
         let mut length = [0; 8];
-        self.0.read_exact(&mut length)?;
-        let length = u64::from_le_bytes(length);
-        let mut record = Vec::with_capacity(BUFFER_BYTES.min(length as usize));
-        if self.0.by_ref().take(length).read_to_end(&mut record)? as u64 != length {
-            return Err(cut_off());
-        }
-        Ok(Some(record))
+        self.file.read_exact(&mut length)?;
+        self.record.resize(u64::from_le_bytes(length) as usize, 0);
+        self.file.read_exact(&mut self.record)?;
+        Ok(Some(&self.record))
     }
 }
 
@@ -102,6 +104,41 @@ pub(super) fn values(mut record: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
         Some(length.map(|_| value))
     })
 }
+
+/// The values that a record has in these columns.
+pub(super) struct Key<'a> {
+    pub record: &'a [u8],
+    pub columns: &'a [usize],
+}
+
+impl Key<'_> {
+    fn values(&self) -> impl Iterator<Item = &[u8]> {
+        let value = |index: &usize| values(self.record).nth(*index).flatten().unwrap_or_default();
+        self.columns.iter().map(value)
+    }
+
+    /// Leaves out this many bytes at the end of the last value.
+    pub fn hash_without_end(&self, bytes: usize, state: &mut impl Hasher) {
+        for (number, value) in (1..).zip(self.values()) {
+            let ignored = if number == self.columns.len() { bytes } else { 0 };
+            value[..value.len().saturating_sub(ignored)].hash(state);
+        }
+    }
+}
+
+impl Hash for Key<'_> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.hash_without_end(0, state);
+    }
+}
+
+impl PartialEq for Key<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        self.values().eq(other.values())
+    }
+}
+
+impl Eq for Key<'_> {}
 
 /// Returns the row of a record. An empty record stands for a row that does not exist.
 pub(super) fn decode(record: &[u8]) -> Option<Row> {

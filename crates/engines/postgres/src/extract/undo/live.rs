@@ -5,7 +5,7 @@ use super::{
     foreign_keys::Reference,
     schema::Schema,
     sequences::{SavedSequences, lagging},
-    statements::{LiveTable, Statement, rows_by_number, values},
+    statements::{LiveTable, Statement, by_number, rows_by_number, values},
     writer::{ANY_JOIN, LOOKUPS, Writer},
 };
 use crate::cells::Cells;
@@ -220,16 +220,23 @@ impl LiveTables for Live {
         columns: &[usize],
         before: &[&Row],
         after: &[&Row],
-    ) -> Result<Vec<Option<Row>>> {
+    ) -> Result<Vec<bool>> {
         self.assume_owner(table).await?;
         self.advance_sequences(table, columns, before).await?;
         let table = &self.schema.tables[table];
-        let statement = table.update(columns, true);
+        let statement = table.compare_and_set(columns);
         let Ok(returned) = self.try_write(table, &statement, &[before, after]).await? else {
-            return Ok(vec![None; before.len()]);
+            return Ok(vec![false; before.len()]);
         };
-        self.writer.execute("RELEASE batch").await?;
-        rows_by_number(&returned, before.len())
+        let mut numbers = vec![];
+        for row in &returned {
+            if row.cell::<Option<bool>>(1)? == Some(true) {
+                numbers = row.cell(0)?;
+            }
+        }
+        self.writer.execute(if numbers.is_empty() { ROLL_BACK } else { "RELEASE batch" }).await?;
+        let updated = by_number(numbers.into_iter().map(|number| Ok((number, ()))), before.len())?;
+        Ok(updated.iter().map(Option::is_some).collect())
     }
 
     async fn read_parents(

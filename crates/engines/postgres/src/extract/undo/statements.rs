@@ -57,13 +57,22 @@ pub(super) fn rows_by_number(
     found: &[tokio_postgres::Row],
     count: usize,
 ) -> Result<Vec<Option<Row>>> {
+    by_number(found.iter().map(|row| Ok((row.cell(0)?, values(row, 1)?))), count)
+}
+
+/// Puts each result at the place of the given row whose number it has.
+pub(super) fn by_number<T: Clone>(
+    found: impl Iterator<Item = Result<(i64, T)>>,
+    count: usize,
+) -> Result<Vec<Option<T>>> {
     let mut rows = vec![None; count];
-    for row in found {
-        let index = usize::try_from(row.cell::<i64>(0)? - 1).ok();
+    for result in found {
+        let (number, row) = result?;
+        let index = usize::try_from(number - 1).ok();
         let Some(entry) = index.and_then(|index| rows.get_mut(index)) else {
             return Err(Error::internal("PostgreSQL sent a row that was not asked for"));
         };
-        if entry.replace(values(row, 1)?).is_some() {
+        if entry.replace(row).is_some() {
             return Err(cannot_undo("a table would have two rows with the same key"));
         }
     }
@@ -200,7 +209,7 @@ impl LiveTable {
         Statement { sql, columns: self.saved.key.clone() }
     }
 
-    /// An insert returns the stored values, and a deletion the numbers of its rows.
+    /// An insert returns the stored values, a deletion the numbers of its rows, and an update both.
     pub fn write(&self, write: Write<'_>) -> Statement {
         match write {
             Write::Insert => {
@@ -220,7 +229,15 @@ impl LiveTable {
                 );
                 Statement { sql, columns }
             }
-            Write::Update(changed) => self.update(changed, false),
+            Write::Update(changed) => {
+                let columns = [&self.saved.key[..], changed].concat();
+                let sql = format!(
+                    "{} RETURNING m.n, {}",
+                    self.update(changed, &columns),
+                    list(changed.iter().map(|index| self.stored(*index)))
+                );
+                Statement { sql, columns }
+            }
             Write::Delete => {
                 let sql = format!(
                     "DELETE FROM {} l USING {} WHERE {} RETURNING m.n",
@@ -233,22 +250,35 @@ impl LiveTable {
         }
     }
 
-    /// It returns the number of each row, and its new values. If it `compares`, it sets only the rows
-    /// that have the values of a second list of rows in these columns.
-    pub fn update(&self, changed: &[usize], compares: bool) -> Statement {
-        let mut columns = [&self.saved.key[..], changed].concat();
-        let mut condition = self.has_key();
-        for index in changed.iter().filter(|_| compares) {
-            let second = self.saved.columns.len() + index;
-            condition += &format!(" AND {} IS NOT DISTINCT FROM m.v{second}", self.stored(*index));
-            columns.push(second);
-        }
-        let sql = format!(
-            "UPDATE {} l SET {} FROM {} WHERE {condition} RETURNING m.n, {}",
+    /// Returns an `UPDATE` that ends with its condition. The rows `m` have these `columns`.
+    fn update(&self, changed: &[usize], columns: &[usize]) -> String {
+        format!(
+            "UPDATE {} l SET {} FROM {} WHERE {}",
             self.definition.own_rows(),
             list(changed.iter().map(|i| format!("{} = {}", self.name(*i), self.value(*i)))),
-            given_rows(&columns),
-            list(changed.iter().map(|index| self.stored(*index)))
+            given_rows(columns),
+            self.has_key()
+        )
+    }
+
+    /// Updates only the rows that have the values of a second list of rows in the `changed` columns.
+    /// It selects one row: their numbers, and whether all have stored the values as they were given.
+    pub fn compare_and_set(&self, changed: &[usize]) -> Statement {
+        let has_values = |offset: usize| {
+            let is_same = |index: &usize| {
+                format!("{} IS NOT DISTINCT FROM m.v{}", self.stored(*index), offset + index)
+            };
+            Vec::from_iter(changed.iter().map(is_same)).join(" AND ")
+        };
+        let width = self.saved.columns.len();
+        let second = Vec::from_iter(changed.iter().map(|index| width + index));
+        let columns = [&self.saved.key[..], changed, &second].concat();
+        let sql = format!(
+            "WITH updated AS ({} AND {} RETURNING m.n, {} AS is_exact)
+             SELECT pg_catalog.array_agg(n), pg_catalog.bool_and(is_exact) FROM updated",
+            self.update(changed, &columns),
+            has_values(width),
+            has_values(0)
         );
         Statement { sql, columns }
     }

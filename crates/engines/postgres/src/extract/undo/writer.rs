@@ -119,7 +119,7 @@ pub(super) struct Writer {
 impl Writer {
     pub async fn log_in(target: &Node, database: &str, stage: &str) -> Result<Writer> {
         let admin = admin_session(target, database).await?;
-        let login = delegate::create(target, database, stage, Task::Rows).await?;
+        let login = delegate::create_with(&admin, target, database, stage, Task::Rows).await?;
         Ok(Writer {
             admin,
             session: owner_session(login, database).await?,
