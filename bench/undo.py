@@ -7,9 +7,11 @@ With --rows 10000000, the peak of Mainstay's memory is the figure that matters.
 
 import shutil
 import time
+from contextlib import ExitStack
+from functools import partial
 from typing import Any
 
-from common import Mainstay, Scratch, describe_steps, parser, run, same, scale_of_size, table
+from common import Mainstay, Scratch, describe_steps, parser, run, same, scale_of_size, shuffled, table
 from peers import PgBackRest, Postgres
 
 MISTAKE = "UPDATE orders SET cents = 0"
@@ -33,8 +35,8 @@ def wait_until_listed(m: Mainstay, known: int) -> list[Any]:
     return list(changes)
 
 
-def undo(m: Mainstay) -> tuple[float, float]:
-    """Returns the seconds until the mistake is listed, and those of its undo."""
+def undo(m: Mainstay, listed: list[float]) -> float:
+    """Returns the seconds of the undo, and adds those until the mistake was listed to `listed`."""
     m.psql("shop", COMPACT)
     expected = m.psql("shop", SUM)
     m.cli("backup", "create", "shop")
@@ -42,12 +44,12 @@ def undo(m: Mainstay) -> tuple[float, float]:
     m.psql("shop", MISTAKE)
     began = time.monotonic()
     change = wait_until_listed(m, known)[0]
-    listed = time.monotonic() - began
+    listed.append(time.monotonic() - began)
     seconds, _ = m.timed("change", "undo", change["id"], "--yes")
     print("steps:", describe_steps(m.cli("operation", "show", m.operation("undo_change")["id"])["steps"]), flush=True)
     same("the orders after the undo", m.psql("shop", SUM), expected)
     wait_until_listed(m, known + 1)
-    return listed, seconds
+    return seconds
 
 
 def repair_by_hand(server: Postgres, peer: PgBackRest, scratch: str) -> float:
@@ -92,26 +94,26 @@ def main() -> None:
     for size in options.sizes:
         fill = ["-i", "-q", "-I", "dtGvp", "-s", str(scale_of_size(size))]
         title = f"Undo of {options.rows} rows beside {size} GB"
-        with Mainstay() as m:
+        with Mainstay() as m, Scratch() as scratch, ExitStack() as stack:
             m.cli("cluster", "create", "shop", "--engine", "postgres")
             m.pgbench("shop", *fill)
             m.psql("shop", create_orders(options.rows))
             m.cli("cluster", "pitr", "on", "shop")
-            listed, undone = zip(*(undo(m) for _ in range(options.rounds)), strict=True)
-            memory = f"Mainstay's memory was at most {m.peak_memory() >> 20} MiB, with its backups."
-        rows = {"Mainstay": list(undone)}
-        if not options.without_peer:
-            with Scratch() as scratch:
+            listed: list[float] = []
+            contestants = {"Mainstay": partial(undo, m, listed)}
+            if not options.without_peer:
                 server = Postgres(scratch)
-                try:
-                    server.pgbench(*fill)
-                    server.psql(create_orders(options.rows))
-                    peer = PgBackRest(scratch, server)
-                    rows["pgBackRest and a join"] = [repair_by_hand(server, peer, scratch) for _ in range(options.rounds)]
-                finally:
-                    server.stop()
-        table(f"{title}, seconds", rows, memory)
-        table("Time until a change is listed, seconds", {"Mainstay": list(listed)})
+                stack.callback(server.stop)
+                server.pgbench(*fill)
+                server.psql(create_orders(options.rows))
+                contestants["pgBackRest and a join"] = partial(repair_by_hand, server, PgBackRest(scratch, server), scratch)
+            seconds: dict[str, list[float]] = {name: [] for name in contestants}
+            for _ in range(options.rounds):
+                for name, repair in shuffled(contestants):
+                    seconds[name].append(repair())
+            memory = f"Mainstay's memory was at most {m.peak_memory() >> 20} MiB, with its backups."
+        table(f"{title}, seconds", seconds, memory)
+        table("Time until a change is listed, seconds", {"Mainstay": listed})
 
 
 if __name__ == "__main__":
