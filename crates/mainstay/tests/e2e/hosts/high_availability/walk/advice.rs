@@ -26,9 +26,12 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
+/// The operator waits for running work rather than cancel it.
 pub(super) fn quoted_commands(text: &str) -> Vec<String> {
     let quoted = text.split('`').skip(1).step_by(2);
-    let commands = quoted.filter(|words| words.starts_with("mainstay "));
+    let commands = quoted.filter(|words| {
+        words.starts_with("mainstay ") && !words.starts_with("mainstay operation cancel ")
+    });
     let complete = commands.flat_map(|command| {
         CLUSTERS.map(|cluster| command.replace("CLUSTER", cluster).replace("STORAGE", "vault"))
     });

@@ -172,8 +172,9 @@ impl Walk {
             let drained = self.installation.run(leader, &format!("host drain {old} --yes"));
             self.log_result(&format!("host drain {old}"), &drained);
             for command in quoted_commands(&drained.err) {
-                until(&command, || self.follow(&command));
+                self.follow(&command);
             }
+            self.sleep(2000..3000);
             drained.code == 0
         });
         self.follow_advice_until_healthy();
