@@ -12,7 +12,7 @@ use super::{
 use crate::workers::Workers;
 use jiff::Timestamp;
 use mainstay_drivers::{progress::Progress, storage::WAL_KIND};
-use mainstay_model::{Result, Time};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Time};
 use rustic_core::{FileType, Id, TreeId};
 use std::{
     cmp::Reverse,
@@ -22,6 +22,7 @@ use std::{
 
 /// The most concurrent requests for locks.
 const CONCURRENCY: usize = 4;
+const MAX_ATTEMPTS: usize = 5;
 
 /// Locks the snapshot for `duration`. Returns when the lock ends by the storage's clock, or `None`
 /// if the storage has no object lock.
@@ -38,14 +39,30 @@ pub fn lock(repo: &Repo, snapshot: &str, duration: Duration) -> Result<Option<Ti
     // A WAL part is locked every hour, and the small index files list its packs, so try those
     // first.
     let is_wal = parsed.label.as_ref().is_some_and(|label| label.kind == WAL_KIND);
-    let recent: Option<Result<Vec<(FileType, Id)>>> = is_wal.then(|| needed_in(Scope::SmallFiles));
-    let mut to_lock = recent.filter(Result::is_ok).unwrap_or_else(|| needed_in(Scope::Indexed))?;
-    for kind in [FileType::Key, FileType::Config] {
-        to_lock.extend(repo.objects.list(kind)?.into_iter().map(|object| (kind, object.id)));
+    for _ in 0..MAX_ATTEMPTS {
+        let recent = is_wal.then(|| needed_in(Scope::SmallFiles)).filter(Result::is_ok);
+        let mut to_lock = recent.unwrap_or_else(|| needed_in(Scope::Indexed))?;
+        for kind in [FileType::Key, FileType::Config] {
+            to_lock.extend(repo.objects.list(kind)?.into_iter().map(|object| (kind, object.id)));
+        }
+        match lock_objects(repo, to_lock.clone(), until) {
+            Err(e) if e.kind == ErrorKind::Integrity && has_replaced_index(repo, &to_lock)? => {
+                continue;
+            }
+            locked => locked?,
+        }
+        repo.objects.lock(FileType::Snapshot, &parsed.id, until)?;
+        return Ok(Some(until.into()));
     }
-    lock_objects(repo, to_lock, until)?;
-    repo.objects.lock(FileType::Snapshot, &parsed.id, until)?;
-    Ok(Some(until.into()))
+    let message = format!("the index at {} keeps changing", repo.objects.location());
+    Err(Error::unavailable(ErrorCode::RepositoryChanged, message))
+}
+
+/// Whether a merge or a prune has replaced one of the index files among these objects.
+fn has_replaced_index(repo: &Repo, objects: &[(FileType, Id)]) -> Result<bool> {
+    let listed = repo.objects.list(FileType::Index)?;
+    let listed: HashSet<Id> = listed.into_iter().map(|object| object.id).collect();
+    Ok(objects.iter().any(|(kind, id)| *kind == FileType::Index && !listed.contains(id)))
 }
 
 /// Returns the packs that a snapshot needs, and the index files that list them.

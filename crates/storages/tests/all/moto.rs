@@ -6,7 +6,13 @@ use crate::common::{moto::Moto, *};
 use jiff::Timestamp;
 use mainstay_drivers::storage::*;
 use mainstay_storages::OpenStorages;
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -203,4 +209,29 @@ async fn what_replaces_a_locked_object_is_locked_too() {
     reference.keys = RepositoryKeys { own: new_key, recovery: vec![] };
     let left = OpenStorages::new().open(&reference, false).await.unwrap();
     left.verify(&kept.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_is_locked_while_its_index_file_is_replaced() {
+    let Some(server) = Moto::start() else { return };
+    server.bucket("vault", true);
+    let reference = server.reference("vault");
+    let storage =
+        OpenStorages::with_keep_delete(Duration::ZERO).open(&reference, true).await.unwrap();
+    let kept = storage.put(&label(), source(1), &no_progress()).await.unwrap();
+    let is_done = AtomicBool::new(false);
+    let pruning = async {
+        for seed in 0..4 {
+            let expired = storage.put(&label(), source(10 * seed + 10), &no_progress()).await;
+            storage.delete(&[expired.unwrap().snapshot]).await.unwrap();
+            storage.prune().await.unwrap();
+        }
+        is_done.store(true, Ordering::Relaxed);
+    };
+    let locking = async {
+        for days in (1..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+            storage.locks().unwrap().lock(&kept.snapshot, days * DAY).await.unwrap();
+        }
+    };
+    tokio::join!(pruning, locking);
 }
