@@ -81,7 +81,7 @@ impl Agent {
         let Some(record) = self.registry.find(&plan.id)? else {
             return Ok(NodeObservation {
                 missing: true,
-                ..NodeObservation::unknown(now, "is not on this host any more")
+                ..NodeObservation::unknown(now, "its host no longer has it")
             });
         };
         if self.is_external_cluster(plan) {
