@@ -232,11 +232,14 @@ impl Walk {
 
     fn turn_off_and_on(&mut self) {
         let _work = self.start_work();
-        for command in ["control-plane ha off", "control-plane ha on"] {
-            if !self.follow(command) {
+        for state in ["off", "on"] {
+            let command = format!("control-plane ha {state}");
+            if !self.follow(&command) {
                 self.find(format!("{command} has failed"));
-                until(command, || self.follow(command));
+                until(&command, || self.follow(&command));
             }
+            // If the control plane moves to another host, the command says to follow it there.
+            until(&command, || self.ask("control-plane ha show")["state"] == state);
         }
     }
 }
