@@ -49,7 +49,7 @@ def undo(m: Mainstay, listed: list[float]) -> float:
     print("steps:", describe_steps(m.cli("operation", "show", m.operation("undo_change")["id"])["steps"]), flush=True)
     same("the orders after the undo", m.psql("shop", SUM), expected)
     wait_until_listed(m, known + 1)
-    return seconds
+    return float(seconds)
 
 
 def repair_by_hand(server: Postgres, peer: PgBackRest, scratch: str) -> float:

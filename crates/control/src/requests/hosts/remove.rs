@@ -20,14 +20,20 @@ use crate::{
     },
 };
 use mainstay_api_types as dto;
+use mainstay_drivers::wait::Wait;
 use mainstay_model::{
-    ActionKind, Error, ErrorCode, Message, Result,
+    ActionKind, ClusterId, Error, ErrorCode, Message, OperationId, Result,
     cluster::{Cluster, DesiredState},
     fleet::Host,
     node::Node,
     provider::Machine,
     remedy,
 };
+use std::time::Duration;
+
+/// How long a replacement waits for the locks of all its clusters. Clients wait twice as long.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Removes a host. With `destroy`, its rented machine is destroyed too. Otherwise the answer warns
 /// that the machine still costs money.
@@ -270,7 +276,7 @@ fn replacement(drain: dto::HostDrain) -> dto::HostReplacement {
 
 /// Rebuilds the nodes of a lost host, except in clusters whose only primary was there.
 async fn rebuild(call: &Call, nodes: &[(Cluster, Node)]) -> Result<dto::HostDrain> {
-    let app = &*call.app;
+    let mut wait = Wait::new(LOCK_TIMEOUT, POLL_INTERVAL);
     let mut begun = vec![];
     for cluster_nodes in nodes
         .chunk_by(|a, b| a.0.id == b.0.id)
@@ -282,11 +288,30 @@ async fn rebuild(call: &Call, nodes: &[(Cluster, Node)]) -> Result<dto::HostDrai
         let rebuilt = match cluster_nodes.iter().find(|(_, node)| cluster.is_sole_primary(&node.id))
         {
             Some(primary) => Err(Error::conflict(ErrorCode::NoData, loss_warning(primary))),
-            None => nodes::resync(app, &call.actor, cluster, &names, Some(cluster.name.as_str()))
+            None => resync_when_unlocked(call, &cluster.id, &names, &mut wait)
                 .await
                 .map_err(|e| e.with_hint(remedy::repair_hint(cluster.name.as_str()))),
         };
         begun.push((cluster.clone(), rebuilt));
     }
     view::moves(call, begun).await
+}
+
+/// Operations that have waited for the lost host end soon after its removal. The rebuild waits for
+/// them, as the user cannot repeat the request.
+async fn resync_when_unlocked(
+    call: &Call,
+    id: &ClusterId,
+    names: &[String],
+    wait: &mut Wait,
+) -> Result<OperationId> {
+    loop {
+        let cluster = call.app.cluster(id).await?;
+        let confirm = Some(cluster.name.as_str());
+        let begun = nodes::resync(&call.app, &call.actor, &cluster, names, confirm).await;
+        let is_locked = begun.as_ref().is_err_and(|e| e.code == ErrorCode::OperationInProgress);
+        if !is_locked || !wait.tick().await {
+            return begun;
+        }
+    }
 }
