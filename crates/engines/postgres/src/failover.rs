@@ -221,19 +221,24 @@ fn missing_bytes(node: &Node, status: &ServerStatus, wanted: &WalPosition) -> Re
     Err(Error::conflict(ErrorCode::Diverged, message))
 }
 
-/// Whether the node's timeline forked from that of `wanted` at or after its position. Each line of
-/// the history file is `1<tab>0/60000A0<tab>reason`.
+/// Whether the node's timeline forked from that of `wanted` at or after its position.
 fn forked_after(node: &Node, status: &ServerStatus, wanted: &WalPosition) -> bool {
     let Some((system, timeline)) = wanted.history.split_once('/') else { return false };
     if system != status.system {
         return false;
     }
-    let Some(current) = status.timeline else { return false };
-    let file = node.paths.data.join(format!("pg_wal/{current:08X}.history"));
-    let text = files::read_to_string(file).unwrap_or_default();
-    let fork = text.lines().find_map(|line| {
-        let mut words = line.split_whitespace();
-        (words.next() == Some(timeline)).then(|| words.next().and_then(parse_lsn)).flatten()
-    });
+    let timelines = status.timeline.zip(timeline.parse().ok());
+    let fork = timelines.and_then(|(current, earlier)| fork_lsn(node, current, earlier));
     fork.is_some_and(|fork| fork >= wanted.bytes)
+}
+
+/// Returns where the history of `timeline` has left the `earlier` one. Each line of the history
+/// file is `1<tab>0/60000A0<tab>reason`.
+pub(super) fn fork_lsn(node: &Node, timeline: u32, earlier: u32) -> Option<u64> {
+    let file = node.paths.data.join(format!("pg_wal/{timeline:08X}.history"));
+    files::read_to_string(file).ok()?.lines().find_map(|line| {
+        let mut words = line.split_whitespace();
+        let is_earlier = words.next()?.parse() == Ok(earlier);
+        words.next().filter(|_| is_earlier).and_then(parse_lsn)
+    })
 }

@@ -4,7 +4,9 @@
 
 use crate::{
     connect::{Session, is_replaying, is_starting, try_connect_admin},
-    current_settings, slots,
+    current_settings,
+    failover::fork_lsn,
+    slots,
     tools::{parse_lsn, wal_position},
 };
 use mainstay_drivers::engine::{Exposure, Node, PROBE_TIMEOUT};
@@ -167,6 +169,14 @@ impl ServerStatus {
         self.newest_timeline.filter(|newest| self.timeline.is_some_and(|current| current < *newest))
     }
 
+    /// Whether this replica has replayed WAL past the point at which the primary's timeline began.
+    /// It can then never follow that timeline, and would not start again.
+    fn has_diverged(&self, node: &Node) -> bool {
+        let timelines = self.newer_timeline().zip(self.timeline);
+        let fork = timelines.and_then(|(newer, own)| fork_lsn(node, newer, own));
+        fork.is_some() && self.replay_lsn > fork
+    }
+
     /// The bytes of WAL that the primary has reported and this replica has not replayed. `None`
     /// unless it is streaming.
     fn lag_bytes(&self) -> Option<u64> {
@@ -287,6 +297,10 @@ async fn observe(
                  limit, such as max_connections",
                 node.plan.name
             ));
+        }
+        if status.has_diverged(node) {
+            let error = "it has replayed WAL of a former primary that the current one lacks";
+            observation.apply_error = Some(error.into());
         }
         if !status.is_streaming() {
             observation.detail = Some(match status.newer_timeline() {

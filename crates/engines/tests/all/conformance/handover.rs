@@ -187,6 +187,30 @@ async fn a_promoted_history_is_told_apart() {
     .await;
 }
 
+/// PostgreSQL reports no error of its own for that, and such a replica fails at its next start.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_past_the_promotion_says_that_it_cannot_follow() {
+    on_newest(async |fixture| {
+        if fixture.engine.info().name != "postgres" {
+            return;
+        }
+        let old = fixture.primary("passed").await;
+        let new = fixture.replica(&old, 2).await;
+        let other = fixture.replica(&old, 3).await;
+        let mut client = fixture.client(&old).await;
+        client.set_up().await.unwrap();
+        fixture.failover().promote(&new, &[as_peer(&other)]).await.unwrap();
+        client.write(1).await.unwrap();
+        fixture.wait_for_same_numbers(&other, &old).await;
+        assert_eq!(fixture.observe(&other).await.apply_error, None);
+        fixture.failover().follow(&other, &as_peer(&new)).await.unwrap();
+        let instance = served_instance(&other);
+        let seen = fixture.wait_for(&other, &instance, |seen| seen.apply_error.is_some()).await;
+        assert_eq!(seen.link_up, Some(false));
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hand_over_that_breaks_off_leaves_one_primary() {
     on_every_edition(async |fixture| {
