@@ -7,10 +7,10 @@ use crate::{
     config::slot_name,
     connect::{Session, connect_admin, connect_peer, sql, try_connect_admin},
     edition,
-    probe::ServerStatus,
+    probe::{ServerStatus, fork_lsn},
     replicate::{configure_as_replica, ensure_slot},
     salvage_wal,
-    tools::{ControlData, parse_lsn},
+    tools::ControlData,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -230,15 +230,4 @@ fn forked_after(node: &Node, status: &ServerStatus, wanted: &WalPosition) -> boo
     let timelines = status.timeline.zip(timeline.parse().ok());
     let fork = timelines.and_then(|(current, earlier)| fork_lsn(node, current, earlier));
     fork.is_some_and(|fork| fork >= wanted.bytes)
-}
-
-/// Returns where the history of `timeline` has left the `earlier` one. Each line of the history
-/// file is `1<tab>0/60000A0<tab>reason`.
-pub(super) fn fork_lsn(node: &Node, timeline: u32, earlier: u32) -> Option<u64> {
-    let file = node.paths.data.join(format!("pg_wal/{timeline:08X}.history"));
-    files::read_to_string(file).ok()?.lines().find_map(|line| {
-        let mut words = line.split_whitespace();
-        let is_earlier = words.next()?.parse() == Ok(earlier);
-        words.next().filter(|_| is_earlier).and_then(parse_lsn)
-    })
 }

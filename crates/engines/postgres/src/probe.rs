@@ -4,12 +4,13 @@
 
 use crate::{
     connect::{Session, is_replaying, is_starting, try_connect_admin},
-    current_settings,
-    failover::fork_lsn,
-    slots,
+    current_settings, slots,
     tools::{parse_lsn, wal_position},
 };
-use mainstay_drivers::engine::{Exposure, Node, PROBE_TIMEOUT};
+use mainstay_drivers::{
+    engine::{Exposure, Node, PROBE_TIMEOUT},
+    files,
+};
 use mainstay_engine_support::{is_backlog_full, observe_by_process};
 use mainstay_model::{
     ActionKind, Time,
@@ -185,6 +186,17 @@ impl ServerStatus {
         }
         Some(self.primary_lsn?.saturating_sub(self.replay_lsn?))
     }
+}
+
+/// Returns where the history of `timeline` has left the `earlier` one. Each line of the history
+/// file is `1<tab>0/60000A0<tab>reason`.
+pub(super) fn fork_lsn(node: &Node, timeline: u32, earlier: u32) -> Option<u64> {
+    let file = node.paths.data.join(format!("pg_wal/{timeline:08X}.history"));
+    files::read_to_string(file).ok()?.lines().find_map(|line| {
+        let mut words = line.split_whitespace();
+        let is_earlier = words.next()?.parse() == Ok(earlier);
+        words.next().filter(|_| is_earlier).and_then(parse_lsn)
+    })
 }
 
 pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
