@@ -2,15 +2,18 @@
 
 use crate::support::{
     Credentials, decode_output,
-    durability::{start_fleet, wait_for_candidates},
+    durability::{signal, start_fleet, wait_for_candidates},
+    files,
     fleet::{FIRST_HOST, Fleet, placement},
     lease, unpacked_dir,
 };
 use mainstay_testkit::{saw, until};
+use rustix::process::Signal;
 use serde_json::Value;
 use std::{
     fs::{self, Permissions},
     os::unix::fs::PermissionsExt,
+    path::PathBuf,
     process::Command,
     thread::sleep,
 };
@@ -97,6 +100,52 @@ fn replicas_take_over_although_the_control_plane_has_not_told_them_of_each_other
     c.spawn(&["agent", "run"], &[]);
     d.spawn(&["agent", "run"], &[]);
     until("a replica takes writes", || through_c.psql("create table t()").code == 0);
+}
+
+#[test]
+fn a_replica_that_got_past_the_new_primary_is_advised_a_rebuild() {
+    const UNACKNOWLEDGED: &str = "only_the_former_primary_and_one_replica_have_this";
+    let Some(mut fleet) = start_fleet(&["postgres"], None) else { return };
+    let Fleet { m, b, c, .. } = &mut fleet;
+    let shop = "postgres";
+    wait_for_candidates(m, shop, 2);
+    m.psql(shop, "create table w(t text); insert into w values ('kept')");
+    let login = m.credentials(shop);
+    let wal =
+        c.data.join("nodes").join(m.nodes(shop)[1]["id"].as_str().unwrap()).join("data/pg_wal");
+    let has_write = |segment: &PathBuf| {
+        String::from_utf8_lossy(&fs::read(segment).unwrap_or_default()).contains(UNACKNOWLEDGED)
+    };
+
+    // The replica on c is no candidate, and yet it alone gets the primary's last write.
+    let receiver = c.pids("walreceiver");
+    signal(&receiver, Signal::STOP);
+    wait_for_candidates(m, shop, 1);
+    until("the primary feeds one replica", || b.pids("walsender").len() == 1);
+    b.kill_agent();
+    signal(&b.pids("walsender"), Signal::STOP);
+    let write =
+        format!("set synchronous_commit = local; insert into w values ('{UNACKNOWLEDGED}')");
+    assert_eq!(login.psql(&write).code, 0);
+    signal(&receiver, Signal::CONT);
+    until("c has the write", || files(&wal).iter().any(has_write));
+    b.cut_power();
+
+    until("the replica on a takes over", || placement(m, shop).contains("postgres-3@a*"));
+    b.start(m);
+    until("the replica has an alert", || {
+        saw(m.cli(&["alert", "list"]))
+            .to_string()
+            .contains("postgres-2 of cluster postgres has stopped")
+    });
+    let remedy = until("a rebuild is advised", || {
+        let remedy = saw(m.cli(&["cluster", "repair", shop]))["remedies"][0].clone();
+        (remedy["title"] == "Rebuild postgres-2").then_some(remedy)
+    });
+    let words = remedy["command"].as_str().unwrap().split(' ').skip(1);
+    m.cli(&Vec::from_iter(words.chain(["--yes"])));
+    wait_for_candidates(m, shop, 2);
+    assert_eq!(m.psql(shop, "select t from w").trim(), "kept");
 }
 
 #[test]
