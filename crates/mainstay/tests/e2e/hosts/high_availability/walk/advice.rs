@@ -40,11 +40,12 @@ pub(super) fn quoted_commands(text: &str) -> Vec<String> {
     complete
 }
 
-/// Takes the first remedy if that loses nothing, and otherwise the quoted commands. The operator
-/// knows that no host is permanently lost.
+/// Takes the first remedy if that loses nothing or only a replica's data, and otherwise the quoted
+/// commands. The operator knows that no host is permanently lost.
 fn problem(subject: &str, described: &Value, remedies: &Value) -> Problem {
     let remedy = &remedies[0];
-    let mut commands = match remedy["command"].as_str().filter(|_| remedy["loss"] == "none") {
+    let is_harmless = remedy["loss"] == "none" || remedy["action"] == "resync";
+    let mut commands = match remedy["command"].as_str().filter(|_| is_harmless) {
         Some(command) => vec![command.into()],
         None => quoted_commands(described["sentence"].as_str().unwrap_or_default()),
     };
