@@ -51,6 +51,18 @@ pub trait ReplicationMonitor: Send + Sync {
     async fn release_writes(&self, _received: u64) -> Result<()> {
         Ok(())
     }
+
+    /// Whether a write that waits for a replica may be what keeps new sessions from logging in.
+    async fn may_block_logins(&self) -> Result<bool> {
+        Ok(false)
+    }
+
+    /// Stops waiting for replicas, if such a write could otherwise keep
+    /// [`SyncReplication::set_sync_replicas`] from logging in. Only call it just before that turns
+    /// the waiting off.
+    async fn unblock_logins(&self) -> Result<()> {
+        Ok(())
+    }
 }
 
 /// The state of a primary whose replicas need [grants](AckGrants).

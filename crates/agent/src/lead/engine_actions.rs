@@ -23,7 +23,10 @@ use mainstay_rpc::{
     CallStreams,
     verbs::{FenceNode, PromoteReplica, ResumeNode},
 };
-use std::time::Duration;
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 use tokio::time::Instant;
 
 /// The time limit for work that normally takes moments, so that it does not keep a takeover
@@ -39,7 +42,7 @@ const SESSION_LIFETIME: Duration = Duration::from_secs(3);
 const BUSY_CPU_SECONDS: f64 = 0.1;
 
 /// The session on a primary, and when it was opened.
-pub(crate) type MonitorSession = Option<(Box<dyn ReplicationMonitor>, Instant)>;
+pub(crate) type MonitorSession = Option<(Arc<dyn ReplicationMonitor>, Instant)>;
 
 fn to_peer((id, node): (&NodeId, &MemberNode)) -> ClusterPeer {
     ClusterPeer {
@@ -121,11 +124,15 @@ impl Agent {
         }
         // Otherwise a probe, which is a new login, finds the engine's state.
         let probed = self.probe_node(&record.plan).await;
-        if probed.slow
-            && let Some((monitor, _)) = session.as_ref()
-        {
-            // Logins are slow, so the session stays.
-            return observe_through(monitor.as_ref()).await;
+        if let Some((monitor, _)) = session.as_ref() {
+            // In `sync` mode, a write that blocks logins ends as soon as the primary goes on alone.
+            let is_waiting = probed.state == EngineState::Unknown
+                && self.replication_mode(&record) == Some(ReplicationMode::Sync)
+                && with_timeout(monitor.may_block_logins()).await.unwrap_or(false);
+            if probed.slow || is_waiting {
+                // Logins are slow, so the session stays.
+                return observe_through(monitor.as_ref()).await;
+            }
         }
         if probed.state != EngineState::Unknown {
             *session = None;
@@ -149,7 +156,8 @@ impl Agent {
         {
             let monitor =
                 with_timeout(synchronous.open_monitor(&self.node(&record.plan).await?)).await?;
-            let (monitor, _) = &*session.insert((monitor, Instant::now()));
+            let (monitor, _) = &*session.insert((monitor.into(), Instant::now()));
+            *failover_node.monitor.lock() = Some(Arc::downgrade(monitor));
             return observe_through(monitor.as_ref()).await;
         }
         // Without a session, the positions of the replicas are unknown. An engine lists its
@@ -215,12 +223,13 @@ impl Agent {
         self.wait_for_final_position(id).await.map(ElectionReply::Replica)
     }
 
-    /// Whether the leader key of the node's cluster says that replication is asynchronous.
+    /// Returns the mode in the leader key of the node's cluster.
+    fn replication_mode(&self, record: &Record) -> Option<ReplicationMode> {
+        Some(self.failover.leadership(&record.plan.cluster)?.seen?.record.replication)
+    }
+
     fn is_async(&self, record: &Record) -> bool {
-        self.failover
-            .leadership(&record.plan.cluster)
-            .and_then(|leadership| leadership.seen)
-            .is_some_and(|seen| seen.record.replication == ReplicationMode::Async)
+        self.replication_mode(record) == Some(ReplicationMode::Async)
     }
 
     /// Returns the final position of a replica, once it has noticed that it is cut off and its
@@ -330,6 +339,13 @@ impl Agent {
                         ErrorCode::UnknownNode,
                         "a replica that is to confirm writes is no node of the cluster",
                     ));
+                }
+                let monitor = self
+                    .failover
+                    .node(id)
+                    .and_then(|node| node.monitor.lock().as_ref().and_then(Weak::upgrade));
+                if let Some(monitor) = monitor.filter(|_| replicas.is_empty()) {
+                    monitor.unblock_logins().await?;
                 }
                 return Ok(synchronous
                     .set_sync_replicas(&self.node(&plan).await?, &replicas)

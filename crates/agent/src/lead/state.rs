@@ -9,7 +9,10 @@
 
 use crate::host::files::{blocking, create_dir_with_mode, read_json, remove_file, write_json};
 use mainstay_coordination::{DurableState, Etcd, FailoverMachine};
-use mainstay_drivers::{endpoint::GatewayControl, synchronous::ReplicaLink};
+use mainstay_drivers::{
+    endpoint::GatewayControl,
+    synchronous::{ReplicaLink, ReplicationMonitor},
+};
 use mainstay_model::{
     ClusterId, HostId, NodeId, Result,
     leader::{
@@ -90,6 +93,8 @@ pub(crate) struct FailoverNode {
     pub poll_answers: Mutex<PollAnswers>,
     /// On such a replica, the session that answers its primary's polls.
     pub replica_link: tokio::sync::Mutex<Option<Box<dyn ReplicaLink>>>,
+    /// On a primary, the session of its probes, which also works while logins are blocked.
+    pub monitor: Mutex<Option<std::sync::Weak<dyn ReplicationMonitor>>>,
 }
 
 /// The failover state of this host.

@@ -215,6 +215,7 @@ impl Agent {
             has_lapsed: Default::default(),
             poll_answers: Default::default(),
             replica_link: Default::default(),
+            monitor: Default::default(),
         });
         self.failover.nodes.lock().insert(node.clone(), failover_node.clone());
         Ok(failover_node)

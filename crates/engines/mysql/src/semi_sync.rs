@@ -25,7 +25,7 @@ use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use positions::read_log_end;
 use status::read_replica_status;
 use std::{collections::BTreeMap, time::Duration};
-use switches::{PREFIX, disable, ensure_plugin, read_status, sides};
+use switches::{PREFIX, disable, ensure_plugin, read_status, sides, turn_off};
 use tokio::{sync::Mutex, time::timeout};
 
 const TEN_YEARS_MS: u64 = 315_360_000_000;
@@ -36,6 +36,9 @@ const COUNT_OTHER_READERS: &str = "SELECT COUNT(*) FROM information_schema.PROCE
 /// Finds the writes that wait for a replica. Only MariaDB runs the text in `/*M! … */`.
 const WAITING_WRITES: &str = "FROM information_schema.PROCESSLIST
  WHERE STATE LIKE 'Waiting for semi-sync ACK%' /*M! AND TIME_MS > 50 */";
+
+/// A write that has waited this long gets no acknowledgement from a connected replica.
+const STALLED_SECONDS: u32 = 2;
 
 /// How long MariaDB's empty transaction may wait for its acknowledgement.
 const EMPTY_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -133,6 +136,25 @@ impl ReplicationMonitor for Monitor {
             status.map_err(|e| crate::connect::sql_error("the primary", ACTION, &e))?;
         let has_other_readers = waits && session.scalar(ACTION, COUNT_OTHER_READERS).await? != "0";
         Ok(Some(AckState { waits, acknowledgers, has_other_readers }))
+    }
+
+    /// MySQL holds the lock on its accounts while a change of one waits.
+    async fn may_block_logins(&self) -> Result<bool> {
+        if self.vendor != Vendor::MySql {
+            return Ok(false);
+        }
+        let query = format!("SELECT COUNT(*) {WAITING_WRITES} AND TIME >= {STALLED_SECONDS}");
+        Ok(self.session.lock().await.scalar("reading which writes wait", &query).await? != "0")
+    }
+
+    /// Unlike [`disable`], this reads no variable, which would need the lock on the accounts.
+    async fn unblock_logins(&self) -> Result<()> {
+        let mut session = self.session.lock().await;
+        if self.vendor == Vendor::MySql && matches!(read_status(&mut session).await, Ok((true, _)))
+        {
+            turn_off(&mut session, self.vendor).await?;
+        }
+        Ok(())
     }
 
     /// Releases the waiting writes if a replica has `received` all of them. A replica does not

@@ -47,9 +47,13 @@ pub(super) async fn disable(session: &mut Session, vendor: Vendor) -> Result<()>
     if read_variable(session, &name).await? != "ON" {
         return Ok(());
     }
-    session
-        .run("no longer waiting for replicas", &format!("SET GLOBAL {PREFIX}_{name} = OFF"))
-        .await
+    turn_off(session, vendor).await
+}
+
+/// The same as [`disable`], for a server that is known to have the feature.
+pub(super) async fn turn_off(session: &mut Session, vendor: Vendor) -> Result<()> {
+    let statement = format!("SET GLOBAL {PREFIX}_{}_enabled = OFF", sides(vendor).0);
+    session.run("no longer waiting for replicas", &statement).await
 }
 
 /// Reads whether a primary waits for acknowledgements, and how many replicas send them.

@@ -47,6 +47,26 @@ fn mysql_loses_nothing_with_lagging_replicas() {
     loses_nothing_with_lagging_replicas("mysql");
 }
 
+/// MySQL lets nobody log in while a change of an account waits for a replica.
+#[test]
+fn a_change_of_an_account_outlasts_the_loss_of_the_only_replica() {
+    let Some(fleet) = start_fleet(&["mysql"], None) else { return };
+    let Fleet { m, c, .. } = &fleet;
+    m.cli(&["node", "remove", "mysql", "mysql-3", "--yes"]);
+    wait_for_candidates(m, "mysql", 1);
+    let login = m.credentials("mysql");
+    let server = fleet.b.pids_by_name("mysqld");
+    c.set_link_up(false);
+    let change = format!("set password = '{}'", login.password);
+    let waiting = std::thread::spawn(move || run_sql("mysql", &login, &change));
+    until("the change ends", || waiting.is_finished());
+    assert!(waiting.join().unwrap());
+    assert!(run_sql("mysql", &m.credentials("mysql"), "create table w (id serial primary key)"));
+    assert_eq!(fleet.b.pids_by_name("mysqld"), server);
+    c.set_link_up(true);
+    wait_for_candidates(m, "mysql", 1);
+}
+
 #[test]
 fn no_takeover_follows_after_a_replica_has_lost_its_relay_log() {
     let Some(mut fleet) = start_fleet(&["mariadb"], None) else { return };
